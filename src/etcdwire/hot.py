@@ -94,6 +94,8 @@ def decode_range(data: bytes) -> RangeRequest:
             return RangeRequest(data[2:])
         if data[stop:] == b"\x38\x01":
             return RangeRequest(data[2:stop], serializable=True)
+        if data[stop:] == b"\x18\x01":  # as Kubernetes reads one key
+            return RangeRequest(data[2:stop], limit=1)
     return decode_request(RangeRequest, data)
 
 

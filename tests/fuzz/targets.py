@@ -28,14 +28,9 @@ from etcdwire.messages_auth import AuthRoleGrantPermissionRequest
 from etcdwire.protobuf import DecodeError, decode, encode
 from etcdwire.texts import json_v3
 from raftkv.api.access import Caller
-from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpReply, HttpRequest
-from raftkv.api.services import UNARY
+from raftkv.api.services import RANGE_STREAM_PATH, UNARY
 from raftkv.api.v2.keys import parse
-from raftkv.api.v3.large_ranges import RangeStream
-from raftkv.api.v3.lease import KeepAliveStream
-from raftkv.api.v3.lock import Observation
-from raftkv.api.v3.watch import WatchStream
 from raftkv.auth.jwt import JwtTokens
 from raftkv.backend.errors import CorruptionError
 from raftkv.backend.schema import Table
@@ -53,7 +48,7 @@ from raftkv.store.v2.errors import V2Error
 from raftkv.values import Entry, EntryKind, HardState, Index, MemberId, Term
 from raftkvctl.keys.txn_text import InputError, read
 from raftkvctl.options import UsageError
-from tests.kit.one_member import METHODS, OneMember, Stream
+from tests.kit.one_member import METHODS, OBSERVE, WATCH, OneMember, Stream
 from tests.unit.etcdwire.test_http2 import HELLO, POST, Recorder, data, headers
 
 INPUT_BYTES_MAX = 4096
@@ -184,7 +179,7 @@ def _txn(raw: bytes) -> None:
     _same(read(io.StringIO(raw.decode("utf-8", "surrogateescape")), interactive=False))
 
 
-STREAMS: tuple[Any, ...] = (WatchStream, KeepAliveStream, RangeStream, Observation)
+STREAMS = (WATCH, b"/etcdserverpb.Lease/LeaseKeepAlive", RANGE_STREAM_PATH, OBSERVE)
 
 
 def _calls(raw: bytes) -> None:
@@ -206,7 +201,9 @@ def _calls(raw: bytes) -> None:
                     assert "error unmarshalling" in error.message
             else:
                 if method not in opened:
-                    opened[method] = STREAMS[method - len(UNARY)](member, Stream(), Caller())
+                    opened[method] = member.open_stream(
+                        STREAMS[method - len(UNARY)], Stream(), Caller()
+                    )
                 with suppress(RequestError):  # the dispatcher ends the stream with it
                     opened[method].receive(message)
         member.deliver()
@@ -243,7 +240,7 @@ def _http1(raw: bytes) -> None:
 
     def plane(request: HttpRequest, reply: HttpReply) -> None:
         try:
-            plain.handle(member, request, reply)
+            member.api.http.handle(request, reply)
         except Exception as error:
             failures.append(error)
             raise
@@ -374,9 +371,9 @@ TARGETS: dict[str, Target] = {
             + _call("LeaseTimeToLive", m.LeaseTimeToLiveRequest(7, keys=True))
             + _call("LeaseRevoke", m.LeaseRevokeRequest(7)),
             _call("Lock", ml.LockRequest(b"l", 0)) + _call("Compact", m.CompactionRequest(1)),
-            _call(WatchStream, m.WatchRequest(m.WatchCreateRequest(b"a", b"z", 1)))
-            + _call(Observation, ml.LeaderRequest(b"a")) + _call("Put", m.PutRequest(b"a", b"b"))
-            + _call(RangeStream, m.RangeRequest(b"a", b"z")),
+            _call(WATCH, m.WatchRequest(m.WatchCreateRequest(b"a", b"z", 1)))
+            + _call(OBSERVE, ml.LeaderRequest(b"a")) + _call("Put", m.PutRequest(b"a", b"b"))
+            + _call(RANGE_STREAM_PATH, m.RangeRequest(b"a", b"z")),
         ),
     ),
     "http1": Target(

@@ -10,7 +10,6 @@ from functools import partial
 from typing import Any, cast
 
 from etcdwire.http.http2_client import ClientSession
-from raftkv.api.pages import plain
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_calls import Http2Calls
 from raftkv.server.protocols.http2_codec import Http2Codec
@@ -74,11 +73,11 @@ class ClientEnd(asyncio.Transport):
         self.session = ClientSession() if speaks_http2 else None
         self.host = host = OneMember()
         loop = cast(asyncio.AbstractEventLoop, self.loop)
-        plane = partial(plain.handle, cast(Any, host))
+        plane = host.api.http.handle
 
         def make(connection: Connection, is_http2: bool) -> Codec:
             if is_http2:
-                calls = Http2Calls(connection, cast(Any, host), plane, grpc=True)
+                calls = Http2Calls(connection, host.api.dispatcher, plane, grpc=True)
                 return Http2Codec(connection, calls)
             return Http1Codec(
                 connection,

@@ -2,45 +2,50 @@
 
 from __future__ import annotations
 
-from collections import deque
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from itertools import count
-from typing import Any, TypeVar, cast
-from weakref import WeakSet
+from pathlib import Path
+from typing import Any, TypeVar
 
 from etcdwire.errors import NO_SPACE, ApiError, Code
-from etcdwire.hot import HeaderEncoder
 from etcdwire.protobuf import Message, decode, encode
-from raftkv.api.access import Caller, GuardedCall
+from raftkv.api.access import Caller
 from raftkv.api.admission import Mode
-from raftkv.api.audit.lines import AuditSink
-from raftkv.api.calls import BodyWriter, GatheredBody
+from raftkv.api.audit.lines import Sender
+from raftkv.api.calls import BodyWriter, BufferedBody
 from raftkv.api.catch_ups import CatchUps
-from raftkv.api.host import AuthChange, FollowingProgress, Limits, Logins, Recheckable
+from raftkv.api.dispatch import Client
+from raftkv.api.interfaces import FollowingProgress
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import SimpleLogins
 from raftkv.api.measures.counters import Metrics
-from raftkv.api.open_streams import OpenStreams
 from raftkv.api.pages.http import Headers
-from raftkv.api.services import UNARY, Unary, new_method_counters
+from raftkv.api.scheduler import Scheduler
+from raftkv.api.services import STREAMED, UNARY, Unary, new_method_counters
+from raftkv.api.settings import ApiSettings, Limits
 from raftkv.api.turns import Turns
 from raftkv.api.v3.standby import NOT_HERE
 from raftkv.api.waiters import ReadyWaiter, ResultWaiter
+from raftkv.api.wiring import Api, build_api
 from raftkv.replica.leases import LeaseAsks, Leases
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import Phase, StandbyState, find_write_refusal
+from raftkv.replication.standby import Standby
+from raftkv.server.consensus.subscribers import Subscribers
+from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
-from raftkv.store.range_cache import RangeCache
 from raftkv.store.v2.tree import TreeV2
 from raftkv.values import ClusterId, Index, Member, MemberId, Membership, Term
-from raftkv.watch.change_readers import ChangeReaders
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Message)
 METHODS = {method.path.decode().rpartition("/")[2]: method for method in UNARY}
+WATCH = b"/etcdserverpb.Watch/Watch"
+OBSERVE = b"/v3electionpb.Election/Observe"
 
 
 def new_machine() -> Machine:
@@ -62,7 +67,7 @@ class Answer:
 
     def begin(self, length: int) -> BodyWriter:
         self.announced = length
-        return GatheredBody(self)
+        return BufferedBody(self)
 
     announced: int = 0
 
@@ -119,11 +124,10 @@ class Stream:
 
 
 class OneMember:
-    """Implements ``api.host.Host``."""
+    """The real services over one fake of all ``api.interfaces``. It also serves as a ``Target``."""
 
     def __init__(self) -> None:
         self.machine = new_machine()
-        self.headers = HeaderEncoder(1, 2)
         self.metrics = Metrics(methods=new_method_counters())
         self.limits = Limits(128, 1 << 20, 2 << 30)
         self.cluster_id = ClusterId(1)
@@ -132,34 +136,20 @@ class OneMember:
         self.term = Term(3)
         self.name = "m"
         self.advertised_urls = ("http://c",)
-        self.enable_v2 = True
-        self.enable_gateway = True
-        self.strict_reconfig = True
-        self.new_voters_wait = True
         self.pending_count = 0
-        self.range_cache = RangeCache()
         self.is_learner = False
-        self.was_out_of_touch = False
+        self.was_recently_leaderless = False
         self.is_full = self.is_disk_full = False
         self.log_syncs_count = 0
         self.now_ms = 1_000_000
         self.applied_index = Index(10)
         self.log_start = Index(0)
-        self.auth_changes: deque[AuthChange] = deque()
-        self.bcrypt_cost = 4
-        self.lease_ttl_min_s = 2
         self.clock = Leases(lambda: self.machine.lessor, 1000, incarnation=1)
         self.clock.lead(3)
-        self.logins: Logins = cast(Logins, None)
-        self.passwords: Any = KnownPasswords(b"key", self.run_in_background)
-        self.watch_streams: set[Recheckable] = set()
-        self.open_streams = OpenStreams()
-        self.change_readers = ChangeReaders()
+        self.passwords: Any = KnownPasswords(b"key", self.submit)
         self.is_history_shortened = False
-        self.streams_needing_leader: WeakSet[Any] = WeakSet()
-        self.audit: AuditSink | None = None
-        self.audit_search = None
         self.samples = None
+        self.live_bytes = 4096
         self.later: list[Callable[[], None]] = []
         self.turns = Turns(partial(self.call_later, 0), clock=count().__next__)  # one piece a turn
         self.catch_ups = CatchUps(partial(self.call_later, 0), clock=count().__next__)
@@ -169,11 +159,54 @@ class OneMember:
         self.before_apply: Callable[[], None] = lambda: None
         """Called once before the next command is applied: what a race would do in between."""
         numbers = count(1)
-        self.logins = SimpleLogins(self, lambda: self.now_ms, lambda: f"text{next(numbers)}")  # type: ignore[arg-type]
+        self.logins = SimpleLogins(
+            self, self.machine, lambda: self.now_ms, lambda: f"text{next(numbers)}"
+        )
 
     @property
-    def replica(self) -> Any:
+    def status(self) -> Any:
         return self
+
+    consensus = backend = admission = status
+
+    @cached_property
+    def scheduler(self) -> Scheduler:
+        return Scheduler(self.call_later, self.turns, self.catch_ups, self, self, self)
+
+    @cached_property
+    def api(self) -> Api:
+        """Built at its first use, so that a test can replace parts before."""
+        settings = ApiSettings(self.name, self.advertised_urls, self.limits, 4, 2)
+        return build_api(
+            settings=settings, consensus=self, machine=self.machine, backend=self, admission=self,
+            quota=self, standby=self, peers=self, scheduler=self.scheduler, metrics=self.metrics,
+            logins=self.logins, passwords=self.passwords, audit=None, audit_search=None,
+            samples=self.samples, now_ms=lambda: self.now_ms, new_lease_id=self.new_id,
+        )  # fmt: skip
+
+    def use_machine(self, machine: Machine) -> None:
+        """Restart the services with another state."""
+        self.machine = self.logins.machine = machine
+        vars(self).pop("api", None)
+
+    def open_stream(self, path: bytes, stream: Any, caller: Caller) -> Any:
+        """Return the handler of a streaming method, without the dispatcher's checks."""
+        method = STREAMED[path]
+        return method.open(self.api.dispatcher.services[method.service], stream, caller)
+
+    def audit(self, call: Any, path: bytes, message: bytes, sender: Sender) -> Any:
+        """Wrap a call as the dispatcher does."""
+        return self.api.auditor.wrap_batch(path, [(call, message, None)], sender)[0][0]
+
+    def service(self, name: str) -> Any:
+        return self.api.dispatcher.services[f"etcdserverpb.{name}"]
+
+    @cached_property
+    def subscribers(self) -> Subscribers:
+        api = self.api
+        return Subscribers(
+            self.machine, api.watch.streams, api.lock.observers, api.http.v2.keys.waits
+        )
 
     @property
     def commit_index(self) -> Index:
@@ -192,9 +225,6 @@ class OneMember:
         return 8192
 
     def used_bytes(self) -> int:
-        return 4096
-
-    def live_bytes(self) -> int:
         return 4096
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
@@ -221,7 +251,7 @@ class OneMember:
         waiter.applied(answers[0])
 
     @property
-    def standby(self) -> StandbyState:
+    def state(self) -> StandbyState:
         return self.machine.standby
 
     def probe_full_disk(self) -> bool:
@@ -235,12 +265,12 @@ class OneMember:
         return mode | Mode.OVER_QUOTA if self.is_full else mode
 
     def explain_mode(self) -> ApiError:
-        return find_write_refusal(self.standby) or NO_SPACE
+        return find_write_refusal(self.state) or NO_SPACE
 
     def expect_standby(self) -> None:
         pass
 
-    def following_progress(self) -> FollowingProgress | None:
+    def report(self) -> FollowingProgress | None:
         return None
 
     def switch_over(
@@ -249,7 +279,7 @@ class OneMember:
         del is_rehearsal
         done(NOT_HERE.copy())
 
-    def new_lease_id(self) -> int:
+    def new_id(self) -> int:
         return 1 << 40
 
     def change_membership(self, change: Any, waiter: ReadyWaiter) -> None:
@@ -258,12 +288,12 @@ class OneMember:
     def transfer_leadership(self, to: MemberId, waiter: ReadyWaiter) -> None:
         waiter.ready()
 
-    def when_forgotten(self, done: Callable[[], None]) -> None:
+    def when_compacted(self, done: Callable[[], None]) -> None:
         while self.machine.kv.compactor.has_garbage:
             self.machine.kv.compactor.prune(100)
         done()
 
-    def peer_trouble(self, member_id: MemberId) -> str:
+    def trouble(self, member_id: MemberId) -> str:
         return ""
 
     def export_snapshot(self, deliver: Callable[[ApiError], None]) -> Callable[[], None]:
@@ -276,13 +306,11 @@ class OneMember:
     def defragment(self, done: Callable[[ApiError | None], None]) -> None:
         done(None)
 
-    def run_in_background(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
+    def submit(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
         if self.holds_aside:
             self.aside.append(lambda: done(work()))
         else:
             done(work())
-
-    read_in_background = search_in_background = run_in_background
 
     def run_held_aside(self) -> None:
         """Do what was put off to another thread, in order."""
@@ -298,16 +326,15 @@ class OneMember:
         """Call a method as the codecs do."""
         return self.call_bytes(METHODS[name], encode(request), caller or Caller())
 
-    def call_bytes(self, method: Unary, data: bytes, caller: Caller) -> Answer:
-        answer = Answer()
-        host: Any = self
-        try:
-            if self.machine.auth.enabled:
-                GuardedCall(host, answer, caller, method, data).run()
-            else:
-                method.handler(host, answer, data)
-        except ApiError as error:
-            answer.fail(error)
+    def call_bytes(self, method: Unary, data: bytes, caller: Caller, call: Any = None) -> Answer:
+        answer = call or Answer()
+        client = Client(self.turns.client, caller.common_name, "there")
+        metadata = {b"token": caller.token.encode("latin-1")}
+        self.api.dispatcher.call(client, method, metadata, [(answer, data, None)])
+        error = getattr(answer, "error", None)
+        assert error is None or error.code != Code.INTERNAL or "unmarshalling" in error.message, (
+            error
+        )
         return answer
 
     def must(
@@ -336,6 +363,12 @@ class OneMember:
         later, self.later = self.later, []
         for callback in later:
             callback()
+
+
+def make_standby(member: Any, clock: Callable[[], float] = time.monotonic) -> Standby:
+    """Return the standby of a ``OneMember`` that has a ``config``."""
+    spool = Path(member.config.data_dir) / "member" / SPOOL_PREFIX
+    return Standby(member, member.config.follow, spool, lambda _: None, tuple, clock)
 
 
 Change = Callable[[OneMember], object]

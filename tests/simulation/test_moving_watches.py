@@ -51,7 +51,7 @@ class Client:
 
     def connect(self, member: OneMember) -> None:
         self.stream = SlowStream()
-        self.watch = WatchStream(member, self.stream, Caller())  # type: ignore[arg-type]
+        self.watch = WatchStream(member.api.watch, self.stream, Caller())  # type: ignore[arg-type]
         create = m.WatchCreateRequest(self.key, self.end, self.next_revision, progress_notify=True)
         self.watch.receive(encode(m.WatchRequest(create_request=create)))
 

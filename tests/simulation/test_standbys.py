@@ -78,7 +78,6 @@ class Primary:
         self.reference = OneMember()
         for member in (*self.members, self.reference):
             member.cluster_id = self.cluster_id  # type: ignore[assignment]
-            member.headers = type(member.headers)(self.cluster_id, 2)
         for command in self.log:
             self.reference.apply(command)
 
@@ -176,7 +175,7 @@ class Reader:
         self.stream = SlowStream()
         self.cursor = FeedCursor(start_revision)
         self.host = host
-        self.watch = WatchStream(self.host, self.stream, Caller())  # type: ignore[arg-type]
+        self.watch = WatchStream(self.host.api.watch, self.stream, Caller())  # type: ignore[arg-type]
         self.watch.receive(self.cursor.request())
 
     def copy(self) -> None:

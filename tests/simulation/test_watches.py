@@ -20,7 +20,7 @@ from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from raftkv.api import limits as api_limits
 from raftkv.api.access import Caller
-from raftkv.api.v3.watch import Answers, WatchStream
+from raftkv.api.v3.watch import EncodedEvents, WatchStream
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import REVISION_END, KeyValueStore
@@ -138,7 +138,7 @@ class World:
     def loop(self) -> None:
         self.host.run_later()
         steps = [*self.host.later, *self.host.catch_ups._steps]
-        reading = [step for step in steps if getattr(step, "__name__", "") != "_let_go"]
+        reading = [step for step in steps if getattr(step, "__name__", "") != "_remove_watchers"]
         streams = [getattr(step, "__self__", None) for step in reading]
         assert len(streams) == len(set(streams)), "a stream reads history twice in one turn"
 
@@ -146,7 +146,7 @@ class World:
         chance = self.chance
         if len(self.clients) < 3:
             stream = SlowStream()
-            watch = WatchStream(self.host, stream, Caller())  # type: ignore[arg-type]
+            watch = WatchStream(self.host.api.watch, stream, Caller())  # type: ignore[arg-type]
             self.clients.append(Client(stream, watch))
         client = chance.choice(self.clients)
         kv = self.host.machine.kv
@@ -331,7 +331,7 @@ def test_a_stream_that_fails_to_catch_up_is_ended(
     world = World(0)
     world.change()
     stream = Stream()
-    watch = WatchStream(world.host, stream, Caller())  # type: ignore[arg-type]
+    watch = WatchStream(world.host.api.watch, stream, Caller())  # type: ignore[arg-type]
     watch.receive(encode(m.WatchRequest(m.WatchCreateRequest(b"a", start_revision=1))))
     monkeypatch.setattr(cohort.Cohort, "read_slice", lambda *_: 1 // 0)
     world.loop()
@@ -370,7 +370,9 @@ def test_an_event_that_overtakes_those_that_wait_is_found(monkeypatch: pytest.Mo
 
     def send_at_once(self: WatchStream, delivery: Delivery, watch_ids: list[int]) -> None:
         if watch_ids == [0] and len(delivery.events) == 1:
-            answers = Answers(self._host, delivery.interest, delivery.revision, delivery.events)
+            answers = EncodedEvents(
+                self._service.headers, delivery.interest, delivery.revision, delivery.events
+            )
             self._stream.send(answers.header + answers.bodies[0])
         else:
             deliver(self, delivery, watch_ids)

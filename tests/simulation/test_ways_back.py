@@ -217,7 +217,7 @@ class World:
     def read(self) -> None:
         """One that was asked before, or another one; now or in the past."""
         chance, kv = self.chance, self.member.machine.kv
-        self.host.machine = self.member.machine
+        self.host.use_machine(self.member.machine)
         if chance.random() < 0.3:
             self.asked[chance.randrange(len(self.asked))] = self.new_question()
         request = chance.choice(self.asked)
@@ -227,7 +227,7 @@ class World:
 
     def read_around(self) -> None:
         """What is asked again right after many keys have gone."""
-        self.host.machine = self.member.machine
+        self.host.use_machine(self.member.machine)
         request = m.RangeRequest(*self.chance.choice([(b"a", b"b"), (b"a05", b"b05")]))
         self.ask(request)
         delete = m.DeleteRangeRequest(self.chance.choice(KEYS[:12]), b"\0")
@@ -362,7 +362,7 @@ class World:
 
     def changes_from(self, revision: int) -> list[Row]:
         """What a primary answers to its standby."""
-        self.host.machine = self.member.machine
+        self.host.use_machine(self.member.machine)
         answer = self.host.call("Changes", ChangesRequest(revision), Caller("", ROOT))
         while self.host.later:
             self.host.run_later()

@@ -1,23 +1,23 @@
-"""Authentication and authorisation of requests.
+"""Authentication and authorization of v3 calls.
 
-With auth off a request costs one test of a boolean here. With auth on it gets a ``GuardedCall``,
-which knows the caller's rights at one auth revision:
+While auth is on, a unary call is wrapped in a ``GuardedCall``, which holds the caller's permissions
+at one auth revision. The ``Authorizer`` checks the method's level, and the handler checks the keys.
 
-- before the handler runs the level of the method is checked (``Level``); handlers check keys
-- a write carries the revision into the log, where it is void once the revision has changed
-- a read is answered only if the revision has not changed since
+- A write carries the revision into the log, and is void if the revision has changed.
+- A read gets its response only if the revision has not changed.
 
-In either case the call is repeated, so no answer ever depends on revoked permissions. Nor does a
-refusal rest on rights, or on a user of a signed token, that have come meanwhile: a member that would
-refuse first makes sure that it knows what was decided so far (``when_caught_up``).
+In both cases the call is retried, so no response depends on revoked permissions. A member also
+catches up before it refuses a caller, because it may not have applied a new user or permission yet.
 """
 
 from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple, Protocol
+from functools import partial
+from typing import Final, NamedTuple
 
+from etcdwire.data_classes import changeable
 from etcdwire.errors import (
     AUTH_OLD_REVISION,
     INVALID_AUTH_TOKEN,
@@ -25,60 +25,46 @@ from etcdwire.errors import (
     USER_EMPTY,
     ApiError,
 )
-from etcdwire.protobuf import DecodeError
+from etcdwire.usual_txn import UsualTxn
 from raftkv.api.audit.lines import AuditedRequest
-from raftkv.api.calls import BodyWriter, Call, Identity, undecodable
-from raftkv.api.host import Host
-from raftkv.api.waiters import OnReady
+from raftkv.api.barrier import ReadBarrier
+from raftkv.api.calls import Batch, BodyWriter, Call, Identity
+from raftkv.api.interfaces import Consensus
+from raftkv.api.logins import Logins
+from raftkv.api.scheduler import Scheduler
 from raftkv.auth.rights import Rights
+from raftkv.replica.state.machine import Machine
 
 ATTEMPTS_MAX: Final = 10
-"""How often a call is repeated because users or roles changed meanwhile."""
+"""How often a call is retried because users or roles changed."""
 TOKEN_WAIT_S: Final = 0.02
 TOKEN_WAITS_MAX: Final = 100
-"""A login answered by another member may not be applied here yet: wait up to two seconds."""
-
+"""A login at another member may not be applied here yet: wait for up to two seconds."""
 PERHAPS_OUTDATED: Final = (PERMISSION_DENIED, INVALID_AUTH_TOKEN, USER_EMPTY)
-"""Refusals of a member that has perhaps not heard yet of a right, a user, or the end of auth."""
+"""Refusals that a lagging member may give wrongly."""
 
 
 class Caller(NamedTuple):
-    """What a request says about who sent it."""
+    """A request's credentials."""
 
     token: str = ""
     common_name: str = ""
-    """Of the client certificate; empty unless the listener demands certificates."""
+    """Of the client certificate; empty unless the listener requires one."""
 
 
 class Level(enum.Enum):
-    """What a method requires of its caller while auth is on, in addition to permissions on keys."""
+    """Who may call a method while auth is on: anybody, any user, or the root role."""
 
     OPEN = "open"
-    """Nothing: it is how one logs in, or tells no secrets."""
     USER = "user"
-    """To be a user that exists."""
     ROOT = "root"
-    """The root role."""
 
 
-class Method(Protocol):
-    """A unary method (``services.Unary``)."""
-
-    @property
-    def handler(self) -> Callable[[Host, Call, bytes], None]:
-        """What it does."""
-
-    @property
-    def level(self) -> Level:
-        """What it asks of its caller."""
+_OPEN, _ROOT = Level.OPEN, Level.ROOT  # an enum's member is slow to look up
 
 
 def caller_of(headers: dict[bytes, bytes], common_name: str) -> Caller:
-    """The caller that gRPC metadata or HTTP headers name.
-
-    As in etcd a token may say that it is one (``Bearer``), and headers of the JSON gateway may carry
-    metadata under longer names.
-    """
+    """Read the credentials from gRPC metadata or HTTP headers, under each name that etcd accepts."""
     raw = (
         headers.get(b"token")
         or headers.get(b"grpc-metadata-token")
@@ -89,202 +75,181 @@ def caller_of(headers: dict[bytes, bytes], common_name: str) -> Caller:
     return Caller(raw.removeprefix(b"Bearer ").decode("latin-1"), common_name)
 
 
-def identify(host: Host, caller: Caller) -> Identity:
-    """The user behind a request.
+@changeable
+class Authorizer:
+    """Finds out who calls, and whether that user may."""
 
-    Raises:
-        RequestError: no user named, an unknown or expired token, or a user that does not exist.
-    """
-    auth = host.machine.auth
-    name: str | None = caller.common_name
-    if caller.token:
-        name = host.logins.user_of(caller.token)
+    consensus: Consensus
+    machine: Machine
+    logins: Logins
+    barrier: ReadBarrier
+    scheduler: Scheduler
+
+    def identify(self, caller: Caller) -> Identity:
+        """Raise ``ApiError`` unless the credentials are those of an existing user."""
+        auth = self.machine.auth
+        name = self.logins.user_of(caller.token) if caller.token else caller.common_name
         if name is None:
             raise INVALID_AUTH_TOKEN.copy()
-    if not name:
-        raise USER_EMPTY.copy()
-    rights = auth.rights_of(name)
-    if rights is None:
-        raise PERMISSION_DENIED.copy()
-    return Identity(name, auth, rights)
+        if not name:
+            raise USER_EMPTY.copy()
+        rights = auth.rights_of(name)
+        if rights is None:
+            raise PERMISSION_DENIED.copy()
+        return Identity(name, auth, rights)
 
+    def check_level(self, caller: Caller, level: Level) -> Identity | None:
+        """Raise ``ApiError`` unless the caller reaches the level. Return None if anybody does."""
+        if level is _OPEN or not self.machine.auth.enabled:
+            return None
+        identity = self.identify(caller)
+        if level is _ROOT and not identity.rights.is_root:
+            raise PERMISSION_DENIED.copy()
+        return identity
 
-def is_token_ahead(host: Host, caller: Caller) -> bool:
-    """Whether a token names a login that this member has not applied yet."""
-    _, dot, index = caller.token.rpartition(".")
-    return bool(dot) and index.isdecimal() and host.replica.applied_index < int(index[:19])
+    def is_token_ahead(self, caller: Caller) -> bool:
+        """Whether the token names a login that this member has not applied yet."""
+        _, dot, index = caller.token.rpartition(".")
+        applied = self.consensus.status.applied_index
+        return bool(dot) and index.isdecimal() and applied < int(index[:19])
 
+    def admit_batch(
+        self, caller: Caller, level: Level, batch: Batch, handle: Callable[[Batch], None]
+    ) -> None:
+        """Check the caller once, and pass its calls to ``handle`` as ``GuardedCall``s."""
+        context = self, caller, level, handle
+        try:
+            user = self.check_level(caller, level)
+        except ApiError as error:
+            for call, message, _ in batch:
+                GuardedCall(context, call, message, None).refuse(error)
+            return
+        guarded: list[tuple[Call, bytes, UsualTxn | None]] = []
+        for call, message, txn in batch:
+            if guarded and user is not None:  # each call marks its own as applied
+                user = Identity(user.name, self.machine.auth, user.rights)
+            guarded.append((GuardedCall(context, call, message, user), message, txn))
+        handle(guarded)
 
-def when_caught_up(host: Host, proceed: Callable[[], None]) -> None:
-    """Proceed behind a read barrier; without a quorum, what this member knows has to do."""
-    host.read(OnReady(proceed, lambda _: proceed()))
-
-
-def admit(
-    host: Host,
-    caller: Caller,
-    level: Level,
-    proceed: Callable[[], None],
-    refuse: Callable[[ApiError], None],
-    waits: int = 0,
-    *,
-    is_caught_up: bool = False,
-    check: Callable[[Rights], None] | None = None,
-) -> None:
-    """Call ``proceed`` if the caller reaches a level, else ``refuse``; for streams.
-
-    ``check`` raises where the caller's rights do not suffice.
-    """
-    try:
-        if host.machine.auth.enabled and level is not Level.OPEN:
-            identity = identify(host, caller)
-            if level is Level.ROOT and not identity.rights.is_root:
-                raise PERMISSION_DENIED.copy()
-            if check is not None:
+    def admit(
+        self,
+        caller: Caller,
+        level: Level,
+        proceed: Callable[[], None],
+        refuse: Callable[[ApiError], None],
+        check: Callable[[Rights], None] | None = None,
+        retries: _Retries | None = None,
+    ) -> None:
+        """Authorize one message of a stream. ``check`` raises if the permissions do not suffice."""
+        try:
+            identity = self.check_level(caller, level)
+            if identity is not None and check is not None:
                 check(identity.rights)
-    except ApiError as error:
-        if (
-            error == INVALID_AUTH_TOKEN
-            and waits < TOKEN_WAITS_MAX
-            and is_token_ahead(host, caller)
-        ):
-            host.call_later(
-                TOKEN_WAIT_S,
-                lambda: admit(host, caller, level, proceed, refuse, waits + 1, check=check),
-            )
-        elif error in PERHAPS_OUTDATED and not is_caught_up:
-            when_caught_up(
-                host,
-                lambda: admit(
-                    host, caller, level, proceed, refuse, waits, is_caught_up=True, check=check
-                ),
-            )
+        except ApiError as error:
+            retries = retries or _Retries(self, caller)
+            retry = partial(self.admit, caller, level, proceed, refuse, check, retries)
+            if not retries.schedule(error, retry):
+                refuse(error)
         else:
-            refuse(error)
-        return
-    proceed()
+            proceed()
+
+
+@changeable
+class _Retries:
+    """The retries of a refused request, in case this member lags."""
+
+    authorizer: Authorizer
+    caller: Caller
+    token_waits: int = 0
+    is_caught_up: bool = False
+
+    def schedule(self, error: ApiError, retry: Callable[[], None]) -> bool:
+        """Return False if the refusal is final."""
+        may_wait = error == INVALID_AUTH_TOKEN and self.token_waits < TOKEN_WAITS_MAX
+        if may_wait and self.authorizer.is_token_ahead(self.caller):
+            self.token_waits += 1
+            self.authorizer.scheduler.call_later(TOKEN_WAIT_S, retry)
+        elif error in PERHAPS_OUTDATED and not self.is_caught_up:
+            self.is_caught_up = True
+            self.authorizer.barrier.catch_up(retry)
+        else:
+            return False
+        return True
 
 
 class GuardedCall:
-    """A unary call while auth is on (``calls.Call``)."""
+    """A ``Call`` that is retried if its caller's permissions change before it takes effect."""
 
-    __slots__ = ("_attempts", "_call", "_caller", "_data", "_host", "_is_caught_up", "_method",
-                 "_waits", "identity")  # fmt: skip
+    __slots__ = ("_attempts", "_authorizer", "_caller", "_handle", "_level", "_message",
+                 "_retries", "identity", "unguarded")  # fmt: skip
 
     def __init__(
         self,
-        host: Host,
+        context: tuple[Authorizer, Caller, Level, Callable[[Batch], None]],
         call: Call,
-        caller: Caller,
-        method: Method,
-        data: bytes,
+        message: bytes,
+        identity: Identity | None,
     ) -> None:
-        self._host = host
-        self._call = call
-        self._caller = caller
-        self._method = method
-        self._data = data
-        self._attempts = 0
-        self._waits = 0
-        self._is_caught_up = False
-        self.identity: Identity | None = None
-
-    @property
-    def unguarded(self) -> Call:
-        """The call as it came."""
-        return self._call
+        self._authorizer, self._caller, self._level, self._handle = context
+        self.unguarded = call
+        self._message = message
+        self.identity = identity
+        self._attempts = 1
+        self._retries: _Retries | None = None
 
     def is_from_root(self) -> bool:
-        """Whether root calls, for methods that are open to all."""
+        """For methods that are open to all, whose calls have no identity."""
         try:
-            return identify(self._host, self._caller).rights.is_root
+            return self._authorizer.identify(self._caller).rights.is_root
         except ApiError:
             return False
 
-    def run(self) -> None:
-        """Check, then handle; handlers' errors propagate only out of the first attempt."""
-        try:
-            self._attempt()
-        except ApiError as error:
-            if error not in PERHAPS_OUTDATED or self._is_caught_up:
-                raise
-            self._is_caught_up = True
-            when_caught_up(self._host, self._again)
-
     def check_caller(self) -> None:
-        """Set ``identity`` to what the caller may do now.
+        """Refresh ``identity``. Raises ``ApiError`` if the caller does not reach the level."""
+        self.identity = self._authorizer.check_level(self._caller, self._level)
 
-        Raises:
-            ApiError: the caller does not reach the method's level.
-        """
-        self.identity = None
-        if self._host.machine.auth.enabled and self._method.level is not Level.OPEN:
-            identity = identify(self._host, self._caller)
-            if self._method.level is Level.ROOT and not identity.rights.is_root:
-                raise PERMISSION_DENIED.copy()
-            self.identity = identity
+    def refuse(self, error: ApiError) -> None:
+        """Fail a call that did not pass its checks, unless this member may just be lagging."""
+        self._retries = self._retries or _Retries(self._authorizer, self._caller)
+        if not self._retries.schedule(error, self._retry):
+            self.unguarded.fail(error)
 
-    def _attempt(self) -> None:
-        host = self._host
+    def _retry(self) -> None:
+        if isinstance(self.unguarded, AuditedRequest):  # the call may end its own token
+            self.unguarded.find_user_again()
         try:
             self.check_caller()
         except ApiError as error:
-            if (
-                error == INVALID_AUTH_TOKEN
-                and self._waits < TOKEN_WAITS_MAX
-                and is_token_ahead(host, self._caller)
-            ):
-                self._waits += 1
-                host.call_later(TOKEN_WAIT_S, self._again)
-                return
-            raise
-        self._attempts += 1
-        self._method.handler(host, self, self._data)
-
-    def _again(self) -> None:
-        if isinstance(self._call, AuditedRequest):  # the call itself may end its caller's token
-            self._call.find_user_again()
-        try:
-            self.run()
-        except ApiError as error:
-            self._call.fail(error)
-        except DecodeError as error:
-            self._call.fail(undecodable(error))
+            self.refuse(error)
+        else:
+            self._attempts += 1
+            self._handle([(self, self._message, None)])
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
-        """See ``Call``."""
-        self._call.on_close(callback)
+        self.unguarded.on_close(callback)
 
     def begin(self, length: int) -> BodyWriter | None:
-        """Begin to answer, unless the rights that it rests on have changed."""
-        identity = self.identity
-        if identity is not None and identity.is_outdated(self._host.machine.auth):
+        if self.identity is not None and self.identity.is_outdated(self._authorizer.machine.auth):
             self.fail(AUTH_OLD_REVISION)
             return None
-        return self._call.begin(length)
+        return self.unguarded.begin(length)
 
     def ok(self, body: bytes) -> None:
-        """Answer, unless the rights that it rests on have changed."""
-        identity = self.identity
-        if (
-            identity is not None
-            and identity.is_outdated(self._host.machine.auth)
-            and not identity.is_applied
-        ):
-            self.fail(AUTH_OLD_REVISION)
+        user = self.identity
+        if user is None or user.is_applied or not user.is_outdated(self._authorizer.machine.auth):
+            self.unguarded.ok(body)
         else:
-            self._call.ok(body)
+            self.fail(AUTH_OLD_REVISION)
 
     def fail(self, error: ApiError) -> None:
-        """Answer with an error, unless it only says that rights have changed."""
         if error == AUTH_OLD_REVISION and self._attempts < ATTEMPTS_MAX:
-            self._again()
+            self._retry()
         else:
-            self._call.fail(error)
+            self.unguarded.fail(error)
 
 
 def note_deleted(call: Call, keys: Sequence[bytes]) -> None:
-    """Tell the audit log which keys a call has deleted, before it is answered."""
+    """Tell the audit log which keys a call has deleted, before the response is sent."""
     own = call.unguarded if isinstance(call, GuardedCall) else call
     if isinstance(own, AuditedRequest):
         own.deleted = keys

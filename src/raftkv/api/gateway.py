@@ -12,6 +12,7 @@ from typing import Any, Final
 from weakref import ref
 
 from etcdwire import messages as m
+from etcdwire.data_classes import changeable
 from etcdwire.errors import HTTP_STATUS, ApiError, Code, too_large
 from etcdwire.http.grpc import parse_timeout
 from etcdwire.limits import GRPC_OVERHEAD_BYTES
@@ -24,9 +25,8 @@ from etcdwire.texts.json_v3 import (
     loads,
     to_json,
 )
-from raftkv.api.calls import BodyWriter, GatheredBody, LongCall
-from raftkv.api.dispatch import DEADLINE_EXCEEDED, Dispatcher, OpenCall
-from raftkv.api.host import Host, Timer
+from raftkv.api.calls import BodyWriter, BufferedBody, LongCall
+from raftkv.api.dispatch import DEADLINE_EXCEEDED, Client, Dispatcher, OpenCall
 from raftkv.api.measures.counters import Outcome
 from raftkv.api.pages.http import (
     JSON,
@@ -37,34 +37,116 @@ from raftkv.api.pages.http import (
     method_not_allowed,
     respond_error,
 )
+from raftkv.api.scheduler import Scheduler, Timer
 from raftkv.api.services import BY_GATEWAY, Streamed
+from raftkv.api.settings import Limits
 
 _TOKEN_COOKIE: Final = re.compile(rb"(?:^|;) *token=([^; ]+)")
 
 
-def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
-    """Serve one request for a path of ``BY_GATEWAY``."""
-    if request.accept_socket is not None:
-        _serve_socket(host, request, request.accept_socket)
-        return
-    if request.method != "POST":
-        method_not_allowed(reply, "POST")
-        return
-    method = BY_GATEWAY[request.path]
-    dispatcher = Dispatcher(host, request, id(reply))
-    if isinstance(method, Streamed):
-        _serve_stream(host, dispatcher, method, request, reply)
-        return
-    try:
-        timeout_s = _read_timeout(request)
-        message = _to_protobuf(host, method.request, request.body)
-    except ApiError as error:
-        _JsonCall(reply, method.response, dispatcher.count(method.path)).fail(error)
-        return
-    call = _JsonCall(reply, method.response, dispatcher.count(method.path, len(message)))
-    if timeout_s is not None:
-        call.set_deadline(host, timeout_s)
-    dispatcher.call(method, request.headers, call, message)
+@changeable
+class Gateway:
+    """Translates between JSON and the dispatcher."""
+
+    dispatcher: Dispatcher
+    scheduler: Scheduler
+    limits: Limits
+
+    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
+        """Serve one request for a path of ``BY_GATEWAY``."""
+        if request.accept_socket is not None:
+            self._serve_socket(request, request.accept_socket)
+            return
+        if request.method != "POST":
+            method_not_allowed(reply, "POST")
+            return
+        method = BY_GATEWAY[request.path]
+        dispatcher, client = (
+            self.dispatcher,
+            Client(id(reply), request.common_name, request.remote),
+        )
+        if isinstance(method, Streamed):
+            self._serve_stream(client, method, request, reply)
+            return
+        try:
+            timeout_s = _read_timeout(request)
+            message = self.to_protobuf(method.request, request.body)
+        except ApiError as error:
+            _JsonCall(reply, method.response, dispatcher.count(method.path)).fail(error)
+            return
+        call = _JsonCall(reply, method.response, dispatcher.count(method.path, len(message)))
+        if timeout_s is not None:
+            call.set_deadline(self.scheduler, timeout_s)
+        dispatcher.call(client, method, request.headers, [(call, message, None)])
+
+    def to_protobuf(self, kind: type[Message], document: bytes) -> bytes:
+        """Encode a JSON request as gRPC would carry it.
+
+        Raises:
+            ApiError: it is malformed, or gRPC would refuse its size.
+        """
+        try:
+            message = encode(loads(kind, document, self.limits.fields_max))
+        except JsonError as error:
+            raise ApiError(Code.INVALID_ARGUMENT, str(error)) from None
+        limit_bytes = self.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
+        if len(message) > limit_bytes:
+            raise too_large(len(message), limit_bytes)
+        return message
+
+    def _serve_socket(self, request: HttpRequest, accept: AcceptSocket) -> None:
+        """As etcd does, let any method be called over a WebSocket: one document is one message.
+
+        A page cannot set headers there: it sends its token in a cookie named ``token``, or as the second
+        of two protocols, the first of which is ``Bearer``.
+        """
+        scheme, _, token = request.headers.get(b"sec-websocket-protocol", b"").partition(b",")
+        headers = dict(request.headers)
+        cookie = _TOKEN_COOKIE.search(headers.get(b"cookie", b""))
+        if cookie is not None:
+            headers[b"authorization"] = cookie[1]
+        elif scheme == b"Bearer":
+            headers[b"authorization"] = token.strip()
+        feed, reply = accept(scheme if scheme == b"Bearer" else b"")
+        asked = replace(request, method="POST", headers=headers, feed=feed, accept_socket=None)
+        method = BY_GATEWAY[request.path]
+        if isinstance(method, Streamed) and not method.takes_one:
+            self.handle(asked, reply)
+        else:
+            unserved = [replace(asked, feed=None)]  # the feed must not refer to itself: see ADR 17
+
+            def take(message: bytes) -> None:
+                if unserved:
+                    self.handle(replace(unserved.pop(), body=message), reply)
+
+            feed.on_piece = take
+
+    def _serve_stream(
+        self, client: Client, method: Streamed, request: HttpRequest, reply: HttpReply
+    ) -> None:
+        """Pass on each JSON document of the body when it is whole."""
+        stream = _JsonStream(reply, method.response, self.dispatcher.count(method.path))
+        try:
+            timeout_s = _read_timeout(request)
+        except ApiError as error:
+            stream.refusal = error
+            stream.finish(error)
+            return
+        if timeout_s is not None:
+            stream.set_deadline(self.scheduler, timeout_s)
+        call = self.dispatcher.open(client, method, request.headers, stream)
+        if call is None:
+            return
+        if method.is_endless:
+            reply.on_close(call.close)
+        documents = _Documents(self, method, stream, call)
+        if method.takes_one:
+            documents.pass_on(request.body)
+        elif request.feed is None:
+            documents.take(request.body)
+            documents.end()
+        else:
+            request.feed.on_piece, request.feed.on_end = documents.take, documents.end
 
 
 def _read_timeout(request: HttpRequest) -> float | None:
@@ -80,50 +162,6 @@ def _read_timeout(request: HttpRequest) -> float | None:
     if timeout_s is None:
         raise ApiError(Code.INVALID_ARGUMENT, f"invalid grpc-timeout: {text.decode('latin-1')}")
     return timeout_s or None  # as in etcd, 0 is no deadline
-
-
-def _to_protobuf(host: Host, kind: type[Message], document: bytes) -> bytes:
-    """Encode a JSON request as gRPC would carry it.
-
-    Raises:
-        ApiError: it is malformed, or gRPC would refuse its size.
-    """
-    try:
-        message = encode(loads(kind, document, host.limits.fields_max))
-    except JsonError as error:
-        raise ApiError(Code.INVALID_ARGUMENT, str(error)) from None
-    limit_bytes = host.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
-    if len(message) > limit_bytes:
-        raise too_large(len(message), limit_bytes)
-    return message
-
-
-def _serve_socket(host: Host, request: HttpRequest, accept: AcceptSocket) -> None:
-    """As etcd does, let any method be called over a WebSocket: one document is one message.
-
-    A page cannot set headers there: it sends its token in a cookie named ``token``, or as the second
-    of two protocols, the first of which is ``Bearer``.
-    """
-    scheme, _, token = request.headers.get(b"sec-websocket-protocol", b"").partition(b",")
-    headers = dict(request.headers)
-    cookie = _TOKEN_COOKIE.search(headers.get(b"cookie", b""))
-    if cookie is not None:
-        headers[b"authorization"] = cookie[1]
-    elif scheme == b"Bearer":
-        headers[b"authorization"] = token.strip()
-    feed, reply = accept(scheme if scheme == b"Bearer" else b"")
-    asked = replace(request, method="POST", headers=headers, feed=feed, accept_socket=None)
-    method = BY_GATEWAY[request.path]
-    if isinstance(method, Streamed) and not method.takes_one:
-        handle(host, asked, reply)
-    else:
-        unserved = [replace(asked, feed=None)]  # the feed must not refer to itself: see ADR 17
-
-        def take(message: bytes) -> None:
-            if unserved:
-                handle(host, replace(unserved.pop(), body=message), reply)
-
-        feed.on_piece = take
 
 
 def _nothing() -> None:
@@ -144,9 +182,9 @@ class _Counted:
         self._is_counted = False
         self._timer: Timer | None = None
 
-    def set_deadline(self, host: Host, timeout_s: float) -> None:
+    def set_deadline(self, scheduler: Scheduler, timeout_s: float) -> None:
         """The timer does not keep the call alive after its client has left."""
-        self._timer = host.call_later(timeout_s, partial(_expire, ref(self)))
+        self._timer = scheduler.call_later(timeout_s, partial(_expire, ref(self)))
 
     def expire(self) -> None:
         """End the call at its deadline."""
@@ -224,17 +262,15 @@ class _JsonCall(_Counted):
             self._reply.on_close(_nothing)
 
     def begin(self, length: int) -> BodyWriter | None:
-        """See ``Call``."""
         if self._is_counted:  # its deadline has passed
             return None
         if self._response is not m.RangeResponse:
-            return GatheredBody(self)
+            return BufferedBody(self)
         self.outcome.totals.sent_bytes += length
         self._has_begun = True
         return _JsonRange(self._reply, self.count_end)
 
     def ok(self, body: bytes) -> None:
-        """Answer with the message as JSON."""
         if self._is_counted:
             return
         self.outcome.totals.sent_bytes += len(body)
@@ -242,7 +278,6 @@ class _JsonCall(_Counted):
         self._reply.respond(200, (JSON,), dumps(decode(self._response, body)))
 
     def fail(self, error: ApiError) -> None:
-        """Answer with the error as JSON."""
         if not self._is_counted:
             self.count_end(error.code)
             respond_error(self._reply, error)
@@ -262,7 +297,6 @@ class _JsonRange:
 
     @property
     def is_open(self) -> bool:
-        """Whether the client still listens."""
         return self._reply.is_open
 
     def send(self, piece: bytes) -> None:
@@ -280,7 +314,6 @@ class _JsonRange:
                                       for name, value in fields.items()))  # fmt: skip
 
     def finish(self) -> None:
-        """End the document."""
         self._end_keys()
         self._count_end(Code.OK)
         self._reply.send(b"}")
@@ -315,23 +348,19 @@ class _JsonStream(_Counted):
 
     @property
     def is_open(self) -> bool:
-        """Whether the client still listens."""
         return self._reply.is_open
 
     def send(self, body: bytes) -> None:
-        """Send one message."""
         totals = self.outcome.totals
         totals.sent += 1
         totals.sent_bytes += len(body)
         self._send_line(200, {"result": to_json(decode(self._response, body))})
 
     def send_framed(self, data: bytes) -> int:
-        """Send one."""
         self.send(data[5:])
         return self.pending_bytes()
 
     def send_all(self, bodies: list[bytes]) -> None:
-        """Send several."""
         for body in bodies:
             self.send(body)
 
@@ -371,43 +400,17 @@ def _stream_error_body(error: ApiError) -> dict[str, Any]:
     return {"error": fields | older, **fields}
 
 
-def _serve_stream(
-    host: Host, dispatcher: Dispatcher, method: Streamed, request: HttpRequest, reply: HttpReply
-) -> None:
-    """Pass on each JSON document of the body when it is whole."""
-    stream = _JsonStream(reply, method.response, dispatcher.count(method.path))
-    try:
-        timeout_s = _read_timeout(request)
-    except ApiError as error:
-        stream.refusal = error
-        stream.finish(error)
-        return
-    if timeout_s is not None:
-        stream.set_deadline(host, timeout_s)
-    call = dispatcher.open(method, request.headers, stream)
-    if call is None:
-        return
-    if method.is_endless:
-        reply.on_close(call.close)
-    documents = _Documents(host, method, stream, call)
-    if method.takes_one:
-        documents.pass_on(request.body)
-    elif request.feed is None:
-        documents.take(request.body)
-        documents.end()
-    else:
-        request.feed.on_piece, request.feed.on_end = documents.take, documents.end
-
-
 class _Documents:
     """The requests of one streaming call."""
 
-    def __init__(self, host: Host, method: Streamed, stream: _JsonStream, call: OpenCall) -> None:
-        self._host = host
+    def __init__(
+        self, gateway: Gateway, method: Streamed, stream: _JsonStream, call: OpenCall
+    ) -> None:
+        self._gateway = gateway
         self._kind = method.request
         self._stream = stream
         self._call = call
-        self._splitter = DocumentSplitter(find_body_limit(host.limits.max_request_bytes, "/v3"))
+        self._splitter = DocumentSplitter(find_body_limit(gateway.limits.max_request_bytes, "/v3"))
 
     def take(self, piece: bytes) -> None:
         if not self._is_reading:
@@ -431,7 +434,7 @@ class _Documents:
         if not self._is_reading:
             return
         try:
-            message = _to_protobuf(self._host, self._kind, document)
+            message = self._gateway.to_protobuf(self._kind, document)
         except ApiError as error:
             self._refuse(error)
             return

@@ -1,15 +1,17 @@
-"""Tokens of logged-in users, in both of etcd's forms (``host.Logins``)."""
+"""Tokens of logged-in users, in both of etcd's forms."""
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
+from etcdwire.data_classes import changeable
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError, Code
-from raftkv.api.host import Host
+from raftkv.api.interfaces import Consensus
 from raftkv.api.waiters import OnResult, as_error
 from raftkv.replica.codecs.commands import encode_login
+from raftkv.replica.state.machine import Machine
 
 if TYPE_CHECKING:  # it loads ``cryptography``, which most members do not need
     from raftkv.auth.jwt import JwtTokens
@@ -21,26 +23,34 @@ NO_PRIVATE_KEY: Final = ApiError(
 )
 
 
+class Logins(Protocol):
+    """Issues and verifies tokens."""
+
+    def user_of(self, token: str) -> str | None:
+        """Return None if the token is unknown or has expired."""
+
+    def issue(self, name: str, credential_revision: int, answer: Callable[[object], None]) -> None:
+        """Make a token for an authenticated user. ``answer`` gets its text or an ``ApiError``."""
+
+
+@changeable
 class SimpleLogins:
     """``--auth-token simple``: a random text, made known to all members through the log."""
 
-    def __init__(
-        self, host: Host, monotonic_ms: Callable[[], int], new_text: Callable[[], str]
-    ) -> None:
-        self._host = host
-        self._monotonic_ms = monotonic_ms
-        self._new_text = new_text
+    consensus: Consensus
+    machine: Machine
+    monotonic_ms: Callable[[], int]
+    new_text: Callable[[], str]
 
     def user_of(self, token: str) -> str | None:
-        """See ``host.Logins``."""
-        return self._host.machine.tokens.user_of(token, self._monotonic_ms())
+        return self.machine.tokens.user_of(token, self.monotonic_ms())
 
     def issue(self, name: str, credential_revision: int, answer: Callable[[object], None]) -> None:
-        """See ``host.Logins``."""
-        command = encode_login(name, credential_revision, self._new_text())
-        self._host.propose(command, OnResult(answer, as_error(answer)))
+        command = encode_login(name, credential_revision, self.new_text())
+        self.consensus.propose(command, OnResult(answer, as_error(answer)))
 
 
+@changeable
 class JwtLogins:
     """``--auth-token jwt``: signed by one member, verified by any.
 
@@ -51,18 +61,16 @@ class JwtLogins:
     in use. So a token also names the password.
     """
 
-    def __init__(self, host: Host, signer: JwtTokens, now_s: Callable[[], float]) -> None:
-        self._host = host
-        self._signer = signer
-        self._now_s = now_s
+    machine: Machine
+    signer: JwtTokens
+    now_s: Callable[[], float]
 
     def user_of(self, token: str) -> str | None:
-        """See ``host.Logins``."""
-        claims = self._signer.verify(token, self._now_s())
+        claims = self.signer.verify(token, self.now_s())
         if claims is None:
             return None
         name, revision, credential = claims
-        user = self._host.machine.auth.users.get(name)
+        user = self.machine.auth.users.get(name)
         if user is None or user.credential_revision > revision:
             return None
         if credential and credential != _name_credential(user.password):
@@ -70,17 +78,16 @@ class JwtLogins:
         return name
 
     def issue(self, name: str, credential_revision: int, answer: Callable[[object], None]) -> None:
-        """See ``host.Logins``."""
-        if not self._signer.can_sign:
+        if not self.signer.can_sign:
             answer(NO_PRIVATE_KEY)
             return
-        auth = self._host.machine.auth
+        auth = self.machine.auth
         user = auth.users.get(name)
         if user is None or user.credential_revision != credential_revision:
             answer(AUTH_OLD_REVISION)
             return
         credential = _name_credential(user.password)
-        answer(self._signer.sign(name, auth.revision, credential, self._now_s()))
+        answer(self.signer.sign(name, auth.revision, credential, self.now_s()))
 
 
 def _name_credential(hashed: bytes) -> str:

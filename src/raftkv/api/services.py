@@ -8,37 +8,34 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from functools import partial
-from typing import Final
+from dataclasses import dataclass
+from functools import cached_property, partial
+from typing import Any, Final
 
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
 from etcdwire.changes.times import TIMES_PATH, TimesRequest, TimesResponse
-from etcdwire.data_classes import frozen
 from etcdwire.own_services import standby as ms
 from etcdwire.own_services import usage as mu
 from etcdwire.own_services.audit import AUDIT_PATH, AuditRequest, AuditResponse
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from etcdwire.protobuf import Message
 from raftkv.api.access import Caller, Level
-from raftkv.api.calls import Call, OutStream, StreamHandler, find_stale_refusal, read, when_current
-from raftkv.api.host import Host
+from raftkv.api.calls import OutStream, StreamHandler
 from raftkv.api.measures.counters import CALL_BUCKETS_S, Histogram, MethodCounter
-from raftkv.api.v3 import auth as v3_auth
-from raftkv.api.v3 import cluster as v3_cluster
 from raftkv.api.v3 import health as grpc_health
-from raftkv.api.v3 import kv as v3_kv
-from raftkv.api.v3 import lease as v3_lease
-from raftkv.api.v3 import lock as v3_lock
-from raftkv.api.v3 import maintenance as v3_maintenance
-from raftkv.api.v3 import standby as v3_standby
-from raftkv.api.v3 import usage
-from raftkv.api.v3.large_ranges import RangeStream
+from raftkv.api.v3.auth import AuthService
+from raftkv.api.v3.cluster import ClusterService
+from raftkv.api.v3.kv import KVService
+from raftkv.api.v3.lease import KeepAliveStream, LeaseService
+from raftkv.api.v3.lock import LockService, ObserveStream
+from raftkv.api.v3.maintenance import MaintenanceService
 from raftkv.api.v3.snapshot import SnapshotStream
+from raftkv.api.v3.standby import StandbyService
+from raftkv.api.v3.usage import UsageService
 from raftkv.api.v3.watch import WatchStream
-
-Handler = Callable[[Host, Call, bytes], None]
+from raftkv.auth.state import AuthOp
 
 
 class Barrier(enum.Enum):
@@ -52,29 +49,37 @@ class Barrier(enum.Enum):
     """The same, and this cluster has the latest keys: it neither awaits a copy nor has retired."""
 
 
-@frozen
-class Unary:
+@dataclass(frozen=True)
+class _Method:
+    path: bytes
+    request: type[Message]
+    response: type[Message]
+
+    @cached_property
+    def service(self) -> str:
+        return self.path.split(b"/")[1].decode()
+
+
+@dataclass(frozen=True)
+class Unary(_Method):
     """One unary method."""
 
-    path: bytes
-    request: type[Message]
-    response: type[Message]
-    handler: Handler
-    """With its barrier."""
+    handler: Callable[..., None]
+    """Takes the service, a ``Call`` and its message; it may raise."""
     gateway: str
     """Path behind ``/v3``; empty for what the gateway of etcd does not serve either."""
-    level: Level
+    level: Level = Level.USER
     """What it asks of its caller while auth is on; the handler checks rights on keys."""
+    barrier: Barrier = Barrier.NONE
+    takes_batch: bool = False
+    """Whether the handler takes the service, a ``Batch`` and a ``Refuse`` instead."""
 
 
-@frozen
-class Streamed:
+@dataclass(frozen=True)
+class Streamed(_Method):
     """One streaming method; see ``Unary``."""
 
-    path: bytes
-    request: type[Message]
-    response: type[Message]
-    open: Callable[[Host, OutStream, Caller], StreamHandler]
+    open: Callable[[Any, OutStream, Caller], StreamHandler]
     gateway: str
     level: Level | None
     """Checked before each request. None if the handler checks the caller together with the keys
@@ -83,36 +88,6 @@ class Streamed:
     """Whether only the server streams."""
     is_endless: bool = False
     """Whether it runs until the client leaves."""
-
-
-def _wait_then(
-    barrier: Barrier, level: Level, handler: Handler, host: Host, call: Call, data: bytes
-) -> None:
-    def serve(call: Call) -> None:
-        refusal = find_stale_refusal(host) if barrier is Barrier.KEYS else None
-        if refusal is None:
-            handler(host, call, data)
-        else:
-            call.fail(refusal)
-
-    if level is Level.OPEN:
-        when_current(host, partial(serve, call), call.fail)
-    else:
-        read(host, call, serve)
-
-
-def _unary(
-    path: bytes,
-    request: type[Message],
-    response: type[Message],
-    handler: Handler,
-    gateway: str,
-    level: Level = Level.USER,
-    barrier: Barrier = Barrier.NONE,
-) -> Unary:
-    if barrier is not Barrier.NONE:
-        handler = partial(_wait_then, barrier, level, handler)
-    return Unary(path, request, response, handler, gateway, level)
 
 
 _KV: Final = b"/etcdserverpb.KV/"
@@ -125,137 +100,144 @@ _ELECTION: Final = b"/v3electionpb.Election/"
 _OPEN, _USER, _ROOT = Level.OPEN, Level.USER, Level.ROOT
 _STATE, _KEYS = Barrier.STATE, Barrier.KEYS
 RANGE_PATH: Final = _KV + b"Range"
-TXN_PATH: Final = _KV + b"Txn"
 RANGE_STREAM_PATH: Final = _KV + b"RangeStream"
 
 # fmt: off
 UNARY: Final = (
-    _unary(_KV + b"Put", m.PutRequest, m.PutResponse, v3_kv.put, "/kv/put"),
-    _unary(RANGE_PATH, m.RangeRequest, m.RangeResponse, v3_kv.range_, "/kv/range"),
-    _unary(_KV + b"DeleteRange", m.DeleteRangeRequest, m.DeleteRangeResponse,
-           v3_kv.delete_range, "/kv/deleterange"),
-    _unary(TXN_PATH, m.TxnRequest, m.TxnResponse, v3_kv.txn, "/kv/txn"),
-    _unary(_KV + b"Compact", m.CompactionRequest, m.CompactionResponse,
-           v3_kv.compact, "/kv/compaction"),
+    Unary(_KV + b"Put", m.PutRequest, m.PutResponse,
+          KVService.put, "/kv/put", takes_batch=True),
+    Unary(RANGE_PATH, m.RangeRequest, m.RangeResponse,
+          KVService.range, "/kv/range", takes_batch=True),
+    Unary(_KV + b"DeleteRange", m.DeleteRangeRequest, m.DeleteRangeResponse,
+          KVService.delete_range, "/kv/deleterange", takes_batch=True),
+    Unary(_KV + b"Txn", m.TxnRequest, m.TxnResponse,
+          KVService.txn, "/kv/txn", takes_batch=True),
+    Unary(_KV + b"Compact", m.CompactionRequest, m.CompactionResponse,
+          KVService.compact, "/kv/compaction"),
 
-    _unary(_CLUSTER + b"MemberList", m.MemberListRequest, m.MemberListResponse,
-           v3_cluster.member_list, "/cluster/member/list"),
-    _unary(_CLUSTER + b"MemberAdd", m.MemberAddRequest, m.MemberAddResponse,
-           v3_cluster.member_add, "/cluster/member/add", _ROOT),
-    _unary(_CLUSTER + b"MemberPromote", m.MemberPromoteRequest, m.MemberPromoteResponse,
-           v3_cluster.member_promote, "/cluster/member/promote", _ROOT),
-    _unary(_CLUSTER + b"MemberRemove", m.MemberRemoveRequest, m.MemberRemoveResponse,
-           v3_cluster.member_remove, "/cluster/member/remove", _ROOT),
-    _unary(_CLUSTER + b"MemberUpdate", m.MemberUpdateRequest, m.MemberUpdateResponse,
-           v3_cluster.member_update, "/cluster/member/update", _ROOT),
+    Unary(_CLUSTER + b"MemberList", m.MemberListRequest, m.MemberListResponse,
+          ClusterService.member_list, "/cluster/member/list"),
+    Unary(_CLUSTER + b"MemberAdd", m.MemberAddRequest, m.MemberAddResponse,
+          ClusterService.member_add, "/cluster/member/add", _ROOT),
+    Unary(_CLUSTER + b"MemberPromote", m.MemberPromoteRequest, m.MemberPromoteResponse,
+          ClusterService.member_promote, "/cluster/member/promote", _ROOT),
+    Unary(_CLUSTER + b"MemberRemove", m.MemberRemoveRequest, m.MemberRemoveResponse,
+          ClusterService.member_remove, "/cluster/member/remove", _ROOT),
+    Unary(_CLUSTER + b"MemberUpdate", m.MemberUpdateRequest, m.MemberUpdateResponse,
+          ClusterService.member_update, "/cluster/member/update", _ROOT),
 
-    _unary(_MAINTENANCE + b"Status", m.StatusRequest, m.StatusResponse,
-           v3_maintenance.status, "/maintenance/status", _OPEN),
-    _unary(_MAINTENANCE + b"Alarm", m.AlarmRequest, m.AlarmResponse,
-           v3_maintenance.alarm, "/maintenance/alarm"),
-    _unary(_MAINTENANCE + b"MoveLeader", m.MoveLeaderRequest, m.MoveLeaderResponse,
-           v3_maintenance.move_leader, "/maintenance/transfer-leadership", _ROOT),
+    Unary(_MAINTENANCE + b"Status", m.StatusRequest, m.StatusResponse,
+          MaintenanceService.status, "/maintenance/status", _OPEN),
+    Unary(_MAINTENANCE + b"Alarm", m.AlarmRequest, m.AlarmResponse,
+          MaintenanceService.alarm, "/maintenance/alarm"),
+    Unary(_MAINTENANCE + b"MoveLeader", m.MoveLeaderRequest, m.MoveLeaderResponse,
+          MaintenanceService.move_leader, "/maintenance/transfer-leadership", _ROOT),
 
-    _unary(_LEASE + b"LeaseGrant", m.LeaseGrantRequest, m.LeaseGrantResponse,
-           v3_lease.grant, "/lease/grant"),
-    _unary(_LEASE + b"LeaseRevoke", m.LeaseRevokeRequest, m.LeaseRevokeResponse,
-           v3_lease.revoke, "/lease/revoke"),
-    _unary(_LEASE + b"LeaseTimeToLive", m.LeaseTimeToLiveRequest, m.LeaseTimeToLiveResponse,
-           v3_lease.time_to_live, "/lease/timetolive", _USER, _KEYS),
-    _unary(_LEASE + b"LeaseLeases", m.LeaseLeasesRequest, m.LeaseLeasesResponse,
-           v3_lease.leases, "/lease/leases", _USER, _KEYS),
+    Unary(_LEASE + b"LeaseGrant", m.LeaseGrantRequest, m.LeaseGrantResponse,
+          LeaseService.grant, "/lease/grant"),
+    Unary(_LEASE + b"LeaseRevoke", m.LeaseRevokeRequest, m.LeaseRevokeResponse,
+          LeaseService.revoke, "/lease/revoke"),
+    Unary(_LEASE + b"LeaseTimeToLive", m.LeaseTimeToLiveRequest, m.LeaseTimeToLiveResponse,
+          LeaseService.time_to_live, "/lease/timetolive", _USER, _KEYS),
+    Unary(_LEASE + b"LeaseLeases", m.LeaseLeasesRequest, m.LeaseLeasesResponse,
+          LeaseService.leases, "/lease/leases", _USER, _KEYS),
 
-    _unary(_LOCK + b"Lock", ml.LockRequest, ml.LockResponse, v3_lock.lock, "/lock/lock"),
-    _unary(_LOCK + b"Unlock", ml.UnlockRequest, ml.UnlockResponse, v3_lock.unlock, "/lock/unlock"),
-    _unary(_ELECTION + b"Campaign", ml.CampaignRequest, ml.CampaignResponse,
-           v3_lock.campaign, "/election/campaign"),
-    _unary(_ELECTION + b"Proclaim", ml.ProclaimRequest, ml.ProclaimResponse,
-           v3_lock.proclaim, "/election/proclaim"),
-    _unary(_ELECTION + b"Leader", ml.LeaderRequest, ml.LeaderResponse,
-           v3_lock.leader, "/election/leader", _USER, _KEYS),
-    _unary(_ELECTION + b"Resign", ml.ResignRequest, ml.ResignResponse,
-           v3_lock.resign, "/election/resign"),
+    Unary(_LOCK + b"Lock", ml.LockRequest, ml.LockResponse, LockService.lock, "/lock/lock"),
+    Unary(_LOCK + b"Unlock", ml.UnlockRequest, ml.UnlockResponse,
+          LockService.unlock, "/lock/unlock"),
+    Unary(_ELECTION + b"Campaign", ml.CampaignRequest, ml.CampaignResponse,
+          LockService.campaign, "/election/campaign"),
+    Unary(_ELECTION + b"Proclaim", ml.ProclaimRequest, ml.ProclaimResponse,
+          LockService.proclaim, "/election/proclaim"),
+    Unary(_ELECTION + b"Leader", ml.LeaderRequest, ml.LeaderResponse,
+          LockService.leader, "/election/leader", _USER, _KEYS),
+    Unary(_ELECTION + b"Resign", ml.ResignRequest, ml.ResignResponse,
+          LockService.resign, "/election/resign"),
 
-    _unary(_MAINTENANCE + b"HashKV", m.HashKVRequest, m.HashKVResponse,
-           v3_maintenance.hash_kv, "/maintenance/hashkv", _ROOT),
-    _unary(_MAINTENANCE + b"Hash", m.HashRequest, m.HashResponse,
-           v3_maintenance.hash_backend, "/maintenance/hash", _ROOT),
-    _unary(_MAINTENANCE + b"Downgrade", m.DowngradeRequest, m.DowngradeResponse,
-           v3_maintenance.downgrade, "/maintenance/downgrade", _ROOT),
-    _unary(_MAINTENANCE + b"Defragment", m.DefragmentRequest, m.DefragmentResponse,
-           v3_maintenance.defragment, "/maintenance/defragment", _ROOT),
+    Unary(_MAINTENANCE + b"HashKV", m.HashKVRequest, m.HashKVResponse,
+          MaintenanceService.hash_kv, "/maintenance/hashkv", _ROOT),
+    Unary(_MAINTENANCE + b"Hash", m.HashRequest, m.HashResponse,
+          MaintenanceService.hash, "/maintenance/hash", _ROOT),
+    Unary(_MAINTENANCE + b"Downgrade", m.DowngradeRequest, m.DowngradeResponse,
+          MaintenanceService.downgrade, "/maintenance/downgrade", _ROOT),
+    Unary(_MAINTENANCE + b"Defragment", m.DefragmentRequest, m.DefragmentResponse,
+          MaintenanceService.defragment, "/maintenance/defragment", _ROOT),
 
-    _unary(mu.USAGE_PATH, mu.UsageRequest, mu.UsageResponse, usage.keys, "/usage/keys"),
-    _unary(AUDIT_PATH, AuditRequest, AuditResponse, usage.audit_log, "/usage/audit", _ROOT),
-    _unary(TIMES_PATH, TimesRequest, TimesResponse, usage.times, "/usage/times"),
-    _unary(SAMPLES_PATH, SamplesRequest, SamplesResponse, usage.samples, "/usage/samples", _ROOT),
-    _unary(mu.REQUESTS_PATH, mu.RequestsRequest, mu.RequestsResponse,
-           usage.requests, "/usage/requests", _ROOT),
+    Unary(mu.USAGE_PATH, mu.UsageRequest, mu.UsageResponse, UsageService.keys, "/usage/keys"),
+    Unary(AUDIT_PATH, AuditRequest, AuditResponse, UsageService.audit_log, "/usage/audit", _ROOT),
+    Unary(TIMES_PATH, TimesRequest, TimesResponse, UsageService.times, "/usage/times"),
+    Unary(SAMPLES_PATH, SamplesRequest, SamplesResponse,
+          UsageService.samples, "/usage/samples", _ROOT),
+    Unary(mu.REQUESTS_PATH, mu.RequestsRequest, mu.RequestsResponse,
+          UsageService.requests, "/usage/requests", _ROOT),
 
-    _unary(ms.SERVICE + b"StandbyStatus", ms.StandbyStatusRequest, ms.StandbyStatusResponse,
-           v3_standby.status, "/standby/status", _OPEN),
-    _unary(ms.SERVICE + b"Changes", ms.ChangesRequest, ms.ChangesResponse,
-           v3_standby.changes, "", _ROOT),
-    _unary(ms.SERVICE + b"Grants", ms.GrantsRequest, ms.GrantsResponse,
-           v3_standby.grants, "", _ROOT),
-    _unary(ms.SERVICE + b"Users", ms.UsersRequest, ms.UsersResponse,
-           v3_standby.users, "", _ROOT, _STATE),
-    _unary(ms.SERVICE + b"Promote", ms.PromoteRequest, ms.PromoteResponse,
-           v3_standby.promote, "/standby/promote", _ROOT),
-    _unary(ms.SERVICE + b"Rehearse", ms.RehearseRequest, ms.RehearseResponse,
-           v3_standby.rehearse, "/standby/rehearse", _ROOT),
-    _unary(ms.SERVICE + b"HandOver", ms.HandOverRequest, ms.HandOverResponse,
-           v3_standby.hand_over, "", _ROOT),
-    _unary(ms.SERVICE + b"Retire", ms.RetireRequest, ms.RetireResponse,
-           v3_standby.retire, "/standby/retire", _ROOT),
+    Unary(ms.SERVICE + b"StandbyStatus", ms.StandbyStatusRequest, ms.StandbyStatusResponse,
+          StandbyService.status, "/standby/status", _OPEN),
+    Unary(ms.SERVICE + b"Changes", ms.ChangesRequest, ms.ChangesResponse,
+          StandbyService.changes, "", _ROOT),
+    Unary(ms.SERVICE + b"Grants", ms.GrantsRequest, ms.GrantsResponse,
+          StandbyService.grants, "", _ROOT),
+    Unary(ms.SERVICE + b"Users", ms.UsersRequest, ms.UsersResponse,
+          StandbyService.users, "", _ROOT, _STATE),
+    Unary(ms.SERVICE + b"Promote", ms.PromoteRequest, ms.PromoteResponse,
+          StandbyService.promote, "/standby/promote", _ROOT),
+    Unary(ms.SERVICE + b"Rehearse", ms.RehearseRequest, ms.RehearseResponse,
+          StandbyService.rehearse, "/standby/rehearse", _ROOT),
+    Unary(ms.SERVICE + b"HandOver", ms.HandOverRequest, ms.HandOverResponse,
+          StandbyService.hand_over, "", _ROOT),
+    Unary(ms.SERVICE + b"Retire", ms.RetireRequest, ms.RetireResponse,
+          StandbyService.retire, "/standby/retire", _ROOT),
 
-    _unary(grpc_health.SERVICE + b"Check", grpc_health.HealthCheckRequest,
-           grpc_health.HealthCheckResponse, grpc_health.check, "", _OPEN),
+    Unary(grpc_health.SERVICE + b"Check", grpc_health.HealthCheckRequest,
+          grpc_health.HealthCheckResponse, grpc_health.check, "", _OPEN),
 
-    _unary(_AUTH + b"AuthEnable", ma.Nothing, ma.HeaderOnly, v3_auth.enable, "/auth/enable", _ROOT),
-    _unary(_AUTH + b"AuthDisable", ma.Nothing, ma.HeaderOnly,
-           v3_auth.disable, "/auth/disable", _ROOT),
-    _unary(_AUTH + b"AuthStatus", ma.Nothing, ma.AuthStatusResponse,
-           v3_auth.status, "/auth/status", _OPEN, _STATE),
-    _unary(_AUTH + b"Authenticate", ma.AuthenticateRequest, ma.AuthenticateResponse,
-           v3_auth.authenticate, "/auth/authenticate", _OPEN),
-    _unary(_AUTH + b"UserAdd", ma.AuthUserAddRequest, ma.HeaderOnly,
-           v3_auth.user_add, "/auth/user/add", _ROOT),
-    _unary(_AUTH + b"UserGet", ma.AuthUserNameRequest, ma.AuthUserGetResponse,
-           v3_auth.user_get, "/auth/user/get", _USER, _STATE),
-    _unary(_AUTH + b"UserList", ma.Nothing, ma.AuthUserListResponse,
-           v3_auth.user_list, "/auth/user/list", _ROOT, _STATE),
-    _unary(_AUTH + b"UserDelete", ma.AuthUserNameRequest, ma.HeaderOnly,
-           v3_auth.user_delete, "/auth/user/delete", _ROOT),
-    _unary(_AUTH + b"UserChangePassword", ma.AuthUserChangePasswordRequest, ma.HeaderOnly,
-           v3_auth.user_change_password, "/auth/user/changepw", _ROOT),
-    _unary(_AUTH + b"UserGrantRole", ma.AuthUserGrantRoleRequest, ma.HeaderOnly,
-           v3_auth.user_grant_role, "/auth/user/grant", _ROOT),
-    _unary(_AUTH + b"UserRevokeRole", ma.AuthUserRevokeRoleRequest, ma.HeaderOnly,
-           v3_auth.user_revoke_role, "/auth/user/revoke", _ROOT),
-    _unary(_AUTH + b"RoleAdd", ma.AuthRoleAddRequest, ma.HeaderOnly,
-           v3_auth.role_add, "/auth/role/add", _ROOT),
-    _unary(_AUTH + b"RoleGet", ma.AuthRoleRequest, ma.AuthRoleGetResponse,
-           v3_auth.role_get, "/auth/role/get", _USER, _STATE),
-    _unary(_AUTH + b"RoleList", ma.Nothing, ma.AuthRoleListResponse,
-           v3_auth.role_list, "/auth/role/list", _ROOT, _STATE),
-    _unary(_AUTH + b"RoleDelete", ma.AuthRoleRequest, ma.HeaderOnly,
-           v3_auth.role_delete, "/auth/role/delete", _ROOT),
-    _unary(_AUTH + b"RoleGrantPermission", ma.AuthRoleGrantPermissionRequest, ma.HeaderOnly,
-           v3_auth.role_grant_permission, "/auth/role/grant", _ROOT),
-    _unary(_AUTH + b"RoleRevokePermission", ma.AuthRoleRevokePermissionRequest, ma.HeaderOnly,
-           v3_auth.role_revoke_permission, "/auth/role/revoke", _ROOT),
+    Unary(_AUTH + b"AuthEnable", ma.Nothing, ma.HeaderOnly,
+          partial(AuthService.change, op=AuthOp.ENABLE), "/auth/enable", _ROOT),
+    Unary(_AUTH + b"AuthDisable", ma.Nothing, ma.HeaderOnly,
+          partial(AuthService.change, op=AuthOp.DISABLE), "/auth/disable", _ROOT),
+    Unary(_AUTH + b"AuthStatus", ma.Nothing, ma.AuthStatusResponse,
+          AuthService.status, "/auth/status", _OPEN, _STATE),
+    Unary(_AUTH + b"Authenticate", ma.AuthenticateRequest, ma.AuthenticateResponse,
+          AuthService.authenticate, "/auth/authenticate", _OPEN),
+    Unary(_AUTH + b"UserAdd", ma.AuthUserAddRequest, ma.HeaderOnly,
+          AuthService.user_add, "/auth/user/add", _ROOT),
+    Unary(_AUTH + b"UserGet", ma.AuthUserNameRequest, ma.AuthUserGetResponse,
+          AuthService.user_get, "/auth/user/get", _USER, _STATE),
+    Unary(_AUTH + b"UserList", ma.Nothing, ma.AuthUserListResponse,
+          AuthService.user_list, "/auth/user/list", _ROOT, _STATE),
+    Unary(_AUTH + b"UserDelete", ma.AuthUserNameRequest, ma.HeaderOnly,
+          partial(AuthService.change, op=AuthOp.USER_DELETE), "/auth/user/delete", _ROOT),
+    Unary(_AUTH + b"UserChangePassword", ma.AuthUserChangePasswordRequest, ma.HeaderOnly,
+          AuthService.user_change_password, "/auth/user/changepw", _ROOT),
+    Unary(_AUTH + b"UserGrantRole", ma.AuthUserGrantRoleRequest, ma.HeaderOnly,
+          partial(AuthService.change, op=AuthOp.USER_GRANT_ROLE), "/auth/user/grant", _ROOT),
+    Unary(_AUTH + b"UserRevokeRole", ma.AuthUserRevokeRoleRequest, ma.HeaderOnly,
+          partial(AuthService.change, op=AuthOp.USER_REVOKE_ROLE), "/auth/user/revoke", _ROOT),
+    Unary(_AUTH + b"RoleAdd", ma.AuthRoleAddRequest, ma.HeaderOnly,
+          AuthService.role_add, "/auth/role/add", _ROOT),
+    Unary(_AUTH + b"RoleGet", ma.AuthRoleRequest, ma.AuthRoleGetResponse,
+          AuthService.role_get, "/auth/role/get", _USER, _STATE),
+    Unary(_AUTH + b"RoleList", ma.Nothing, ma.AuthRoleListResponse,
+          AuthService.role_list, "/auth/role/list", _ROOT, _STATE),
+    Unary(_AUTH + b"RoleDelete", ma.AuthRoleRequest, ma.HeaderOnly,
+          partial(AuthService.change, op=AuthOp.ROLE_DELETE), "/auth/role/delete", _ROOT),
+    Unary(_AUTH + b"RoleGrantPermission", ma.AuthRoleGrantPermissionRequest, ma.HeaderOnly,
+          AuthService.role_grant_permission, "/auth/role/grant", _ROOT),
+    Unary(_AUTH + b"RoleRevokePermission", ma.AuthRoleRevokePermissionRequest, ma.HeaderOnly,
+          partial(AuthService.change, op=AuthOp.ROLE_REVOKE_PERMISSION),
+          "/auth/role/revoke", _ROOT),
 )
 _STREAMED: Final = (
     Streamed(b"/etcdserverpb.Watch/Watch", m.WatchRequest, m.WatchResponse,
              WatchStream, "/watch", None, takes_one=False, is_endless=True),
     Streamed(_LEASE + b"LeaseKeepAlive", m.LeaseKeepAliveRequest, m.LeaseKeepAliveResponse,
-             v3_lease.KeepAliveStream, "/lease/keepalive", None, takes_one=False),
+             KeepAliveStream, "/lease/keepalive", None, takes_one=False),
     Streamed(_MAINTENANCE + b"Snapshot", m.SnapshotRequest, m.SnapshotResponse,
              SnapshotStream, "/maintenance/snapshot", _ROOT),
-    Streamed(RANGE_STREAM_PATH, m.RangeRequest, m.RangeStreamResponse, RangeStream, "", None),
+    Streamed(RANGE_STREAM_PATH, m.RangeRequest, m.RangeStreamResponse,
+             KVService.range_stream, "", None),
     Streamed(_ELECTION + b"Observe", ml.LeaderRequest, ml.LeaderResponse,
-             v3_lock.Observation, "/election/observe", _USER, is_endless=True),
+             ObserveStream, "/election/observe", _USER, is_endless=True),
     Streamed(grpc_health.SERVICE + b"Watch", grpc_health.HealthCheckRequest,
              grpc_health.HealthCheckResponse, grpc_health.HealthStream, "", _OPEN, is_endless=True),
 )

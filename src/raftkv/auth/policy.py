@@ -58,13 +58,16 @@ def check_delete(rights: Rights, request: DeleteRangeRequest) -> None:
         raise PERMISSION_DENIED.copy()
 
 
-def check_txn(rights: Rights, request: TxnRequest) -> None:
+def check_txn(rights: Rights, request: TxnRequest | UsualTxn) -> None:
     """Refuse a transaction that holds anything beyond the caller's rights, at any depth.
 
     Raises:
         RequestError: permission denied.
     """
     if rights.is_root:
+        return
+    if isinstance(request, tuple):
+        _check_single_keys(rights, request)
         return
     stack = [request]
     while stack:
@@ -83,19 +86,14 @@ def check_txn(rights: Rights, request: TxnRequest) -> None:
                 stack.append(operation.request_txn)
 
 
-def may_run_usual_txn(rights: Rights, txn: UsualTxn) -> bool:
-    """Whether ``check_txn`` would pass a transaction of the usual shape."""
-    if rights.is_root:
-        return True
+def _check_single_keys(rights: Rights, txn: UsualTxn) -> None:
     guards, success, failure, _ = txn
-    may_read, may_write = rights.read.has, rights.write.has
     for guard in guards:
-        if not may_read(guard[0]):
-            return False
+        if not rights.read.has(guard[0]):
+            raise PERMISSION_DENIED.copy()
     for tag, key, _, _ in success + failure:
-        if not (may_read(key) if tag == RANGE else may_write(key)):
-            return False
-    return True
+        if not (rights.read if tag == RANGE else rights.write).has(key):
+            raise PERMISSION_DENIED.copy()
 
 
 def check_lease_keys(rights: Rights, keys: Collection[bytes]) -> None:

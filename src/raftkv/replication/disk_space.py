@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from etcdwire.data_classes import frozen
-from raftkv.replication.proposals import LoopHost, ask_loop
+from raftkv.replication.proposals import Target, ask_loop
 from raftkv.replication.tasks import spawn
 from raftkv.values import Member
 
@@ -23,7 +23,7 @@ class DiskSpace:
 
 
 def ask_disks(
-    host: LoopHost, is_disk_full: Callable[[Member], bool | None], *, is_brief: bool = False
+    target: Target, is_disk_full: Callable[[Member], bool | None], *, is_brief: bool = False
 ) -> DiskSpace:
     """Ask all at once, from a thread. ``is_disk_full`` asks one peer; None means no response.
 
@@ -39,11 +39,15 @@ def ask_disks(
             answers.put((member.name, is_full))
 
     members, is_own_full = ask_loop(
-        host, lambda: (list(host.membership.members.values()), host.probe_full_disk())
+        target,
+        lambda: (
+            list(target.consensus.membership.members.values()),
+            target.backend.probe_full_disk(),
+        ),
     )
     voters = [member for member in members if not member.is_learner]
     for voter in voters:
-        if voter.member_id == host.member_id:
+        if voter.member_id == target.consensus.member_id:
             answers.put((voter.name, is_own_full))
         else:  # no pool: a process that ends waits for the threads of one
             spawn("disk", partial(ask_peer, voter))

@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import ApiError
-from raftkv.api.host import SnapshotSource
+from raftkv.api.interfaces import SnapshotSource
 from raftkv.backend.environment import RowWrite
 from raftkv.backend.schema import Table
 from raftkv.disk_answers import RESERVE_BYTES, free_bytes, sync
 from raftkv.log.segment import sync_directory
 from raftkv.replica.state.standby import Phase
-from raftkv.replication.proposals import LoopHost, NotAppliedError, ask_loop
+from raftkv.replication.proposals import NotAppliedError, Target, ask_loop
 from raftkv.replication.session import ReplicaPosition
 from raftkv.snapshot.export import new_file
 from raftkv.snapshot.restore import import_file
@@ -67,7 +67,7 @@ def demand_readable(
 
 
 def keep_former_data(
-    host: LoopHost, position: ReplicaPosition, spool: Path, coming_bytes: int
+    target: Target, position: ReplicaPosition, spool: Path, coming_bytes: int
 ) -> None:
     """Write a snapshot of all that is here beside the copy's ``spool`` file, if that leaves room.
 
@@ -78,18 +78,18 @@ def keep_former_data(
         return
     member = spool.parent
     # Both are on the disk twice for a while: as an export and as this file, in the log and in the store.
-    needed_bytes = 2 * (ask_loop(host, host.used_bytes) + coming_bytes + RESERVE_BYTES)
+    needed_bytes = 2 * (ask_loop(target, target.backend.used_bytes) + coming_bytes + RESERVE_BYTES)
     if free_bytes(member) < needed_bytes:
         _LOG.warning(_NO_ROOM, position.revision)
         return
     # An attempt that failed has left the same data: that takes no other file's place.
     ending = f"-{position.state.number}-revision-{position.revision}.db"
     older = sorted(member.glob(f"{PREFIX}*.db"), key=lambda path: path.stat().st_mtime_ns)
-    target = member / f"{PREFIX}{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}{ending}"
+    destination = member / f"{PREFIX}{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}{ending}"
     if older and older[-1].name.endswith(ending):
-        target = older.pop()
+        destination = older.pop()
     try:
-        _write(host, Path(f"{spool}-former-{threading.get_ident()}"), target)
+        _write(target, Path(f"{spool}-former-{threading.get_ident()}"), destination)
     except (NotAppliedError, OSError) as error:
         if not any(text in str(error) for text in _FULL):  # a quota shows only now
             raise
@@ -97,12 +97,14 @@ def keep_former_data(
         return
     for path in older[: 1 - FILES_MAX]:
         path.unlink(missing_ok=True)
-    _LOG.warning("a copy replaces all keys: revision %d is kept in %s", position.revision, target)
+    _LOG.warning(
+        "a copy replaces all keys: revision %d is kept in %s", position.revision, destination
+    )
 
 
-def _write(host: LoopHost, spool: Path, target: Path) -> None:
+def _write(target: Target, spool: Path, destination: Path) -> None:
     answer: queue.SimpleQueue[SnapshotSource | ApiError] = queue.SimpleQueue()
-    ask_loop(host, lambda: host.export_snapshot(answer.put))
+    ask_loop(target, lambda: target.backend.export_snapshot(answer.put))
     source = answer.get()
     if isinstance(source, ApiError):
         raise NotAppliedError(f"what is here stays until a snapshot of it is kept: {source}")
@@ -116,8 +118,8 @@ def _write(host: LoopHost, spool: Path, target: Path) -> None:
                     sync(file.fileno())
             file.flush()
             sync(file.fileno())
-        spool.replace(target)
-        sync_directory(target.parent)
+        spool.replace(destination)
+        sync_directory(destination.parent)
     finally:
         spool.unlink(missing_ok=True)
-        ask_loop(host, source.close)
+        ask_loop(target, source.close)

@@ -32,9 +32,9 @@ from raftkv.replication import etcd_stop
 from raftkv.replication.download import Download
 from raftkv.replication.full_copy import split_leases
 from raftkv.replication.proposals import (
-    LoopHost,
     NotAppliedError,
     Proposals,
+    Target,
     ask_loop,
     confirm_leadership,
     is_successor,
@@ -129,10 +129,10 @@ class MetadataPoller:
     """Polls for one task: ``run`` is the periodic one, and a promotion has its own poller."""
 
     def __init__(
-        self, host: LoopHost, settings: FollowSettings, replication: Replication, spool: Path
+        self, target: Target, settings: FollowSettings, replication: Replication, spool: Path
     ) -> None:
         """``spool`` is the temporary file for a snapshot of the primary."""
-        self._host, self.replication = host, replication
+        self._target, self.replication = target, replication
         self.source = Source(settings)
         self._download = Download(spool)
         self._due, self._stall = Due(), Stall()
@@ -170,7 +170,7 @@ class MetadataPoller:
             NotAppliedError: it is whole, and another standby takes over; or see ``_ask_primary``.
         """
         replication, asked_at_s = self.replication, time.monotonic()
-        here = ask_loop(self._host, self._read_here)
+        here = ask_loop(self._target, self._read_here)
         header = self._ask_primary(here)
         is_standby = here.position.state.phase in (Phase.COPYING, Phase.FOLLOWING)
         if is_standby and self._has_taken_over(here, header):
@@ -201,7 +201,7 @@ class MetadataPoller:
                 asked a member that is out of date; without one, the primary was restored.
         """
         with self.replication.metadata_lock:
-            here, client = ask_loop(self._host, self._read_here), self.source.client
+            here, client = ask_loop(self._target, self._read_here), self.source.client
             if not (here.is_following and needs_snapshot_for_passwords(client, here.auth)):
                 return
             users = self._fetch_users(here)
@@ -247,7 +247,7 @@ class MetadataPoller:
 
     def _copy_metadata(self, *, is_whole: bool) -> None:
         """Replicate what comes with no change of a key: compactions, leases and users."""
-        source, here = self.source, ask_loop(self._host, self._read_here)
+        source, here = self.source, ask_loop(self._target, self._read_here)
         header = self._ask_primary(here)
         command = StandbyCommand(StandbyOp.ROWS, here.number)
         compacted = source.find_compacted(here.compact_revision)
@@ -256,7 +256,7 @@ class MetadataPoller:
         is_due = is_whole or time.monotonic() >= self._slow_poll_at_s
         listed = source.list_leases(header)
         asked = listed if is_whole else self._choose_leases(here, listed, is_due=is_due)
-        self._copy_leases(here, asked, Proposals(self._host, term=here.term))
+        self._copy_leases(here, asked, Proposals(self._target, term=here.term))
         command.ended = sorted(here.leases.keys() - set(listed))
         if command != StandbyCommand(StandbyOp.ROWS, here.number):
             self._propose(here, command, is_whole=is_whole)
@@ -275,13 +275,13 @@ class MetadataPoller:
         if not self._is_etcd or not may_withhold_deletions(source.client):
             return True
         # ``here`` was read before the primary was asked, which may have compacted again since.
-        has_arrived = revision <= ask_loop(self._host, lambda: self._host.machine.kv.revision)
+        has_arrived = revision <= ask_loop(self._target, lambda: self._target.machine.kv.revision)
         theirs = source.count_keys(revision) if has_arrived else None
         if theirs is None:
             return False
-        ours = count_keys_here(self._host, revision)
+        ours = count_keys_here(self._target, revision)
         misfits = find_misfits(
-            self._host, here.compact_revision, revision, self.replication.stopped.is_set
+            self._target, here.compact_revision, revision, self.replication.stopped.is_set
         )
         if ours != theirs or any(misfits):
             self.replication.report_fork(here.number, MISSED.format(revision))
@@ -319,7 +319,7 @@ class MetadataPoller:
     def _propose(self, here: _Local, command: StandbyCommand, *, is_whole: bool) -> None:
         self._ask_primary(here)  # another cluster may have answered since
         if self._may_copy(is_whole=is_whole):
-            propose(self._host, command, here.term)
+            propose(self._target, command, here.term)
 
     def _copy_leases(self, here: _Local, asked: Sequence[int], proposals: Proposals) -> None:
         """Replicate how long leases of the primary are granted for, as far as that is not here."""
@@ -349,7 +349,7 @@ class MetadataPoller:
         self._is_etcd = status is None
         # This cluster took over at that revision before. A third one, with the same ID, may have since.
         may_be_spent = header.revision == here.position.state.promoted_at
-        urls, own = list_client_urls(self._host), self._host.machine.standby
+        urls, own = list_client_urls(self._target), self._target.machine.standby
         is_for_us = status is not None and is_successor(urls, status.other)
         if status is None or status.phase != "retired":
             self.replication.send(State.retired_for_us, 0)  # force may have let it go on
@@ -359,7 +359,7 @@ class MetadataPoller:
                 self._check_alarms(header, may_be_spent=may_be_spent)
             else:
                 self._report_stop("")
-        elif not is_for_us or status.successor_id != self._host.cluster_id:
+        elif not is_for_us or status.successor_id != self._target.consensus.cluster_id:
             self._report_stop(_describe_retirement(status.other))
         elif may_be_spent or not here.is_following:
             self._report_stop(SPENT if may_be_spent else "")
@@ -368,7 +368,7 @@ class MetadataPoller:
         else:
             self.replication.send(State.retired_for_us, header.revision)
             command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=header.revision)
-            propose(self._host, command, None)
+            propose(self._target, command, None)
             return True
         return False
 
@@ -377,9 +377,9 @@ class MetadataPoller:
 
     def _end_handing_over(self, urls: Sequence[str]) -> None:
         """Let a raftkvd take writes again at once, if it waits for a failed switch of ours."""
-        confirm_leadership(self._host)
-        if ask_loop(self._host, self._may_end_stops):
-            StoppedRaftkvd(self.source.client, urls, self._host.cluster_id).go_on()
+        confirm_leadership(self._target)
+        if ask_loop(self._target, self._may_end_stops):
+            StoppedRaftkvd(self.source.client, urls, self._target.consensus.cluster_id).go_on()
             _LOG.warning(GIVEN_UP)
 
     def _check_alarms(self, header: ResponseHeader, *, may_be_spent: bool) -> None:
@@ -397,20 +397,22 @@ class MetadataPoller:
             self._report_stop("")
             return
         alarms = client.alarm_list()
-        may_end = ask_loop(self._host, self._may_end_stops)  # else a promotion may yet be proposed
-        confirm_leadership(self._host)  # so none is pending, and no alarm is of a later leader
-        cluster_id, names = self._host.cluster_id, list_names(self._host)
+        may_end = ask_loop(
+            self._target, self._may_end_stops
+        )  # else a promotion may yet be proposed
+        confirm_leadership(self._target)  # so none is pending, and no alarm is of a later leader
+        cluster_id, names = self._target.consensus.cluster_id, list_names(self._target)
         ours = [a for a in alarms if etcd_stop.is_mark_of(a.member_id, cluster_id, names)]
         if ours:  # a guard may outlast this poll
             self.replication.send(State.stop_seen, time.monotonic())
-        may_end = may_end and ask_loop(self._host, self._may_end_stops)
+        may_end = may_end and ask_loop(self._target, self._may_end_stops)
         if may_end and may_be_spent and any(alarm.kind == etcd_stop.KIND for alarm in ours):
             self._report_stop(SPENT)
             return
         if may_end and etcd_stop.end_alarms(client, ours):
             _LOG.warning(GIVEN_UP)
         others = [alarm for alarm in alarms if alarm.kind == etcd_stop.KIND and alarm not in ours]
-        has_tried = may_end and self._host.machine.standby.token
+        has_tried = may_end and self._target.machine.standby.token
         if has_tried and any(etcd_stop.is_mark_of_id(one.member_id, cluster_id) for one in others):
             self._report_stop(PERHAPS_OWN)
         elif any(is_stop_mark(stop.member_id) for stop in others):
@@ -420,13 +422,15 @@ class MetadataPoller:
 
     def _may_end_stops(self) -> bool:
         """Not once it was stopped: its member may lead again, and it hears of no switch begun since."""
-        is_following = self._host.machine.standby.phase == Phase.FOLLOWING
+        is_following = self._target.machine.standby.phase == Phase.FOLLOWING
         is_switching = self.replication.state.stage is Stage.SWITCHING
         return is_following and not (is_switching or self.replication.stopped.is_set())
 
     def _read_here(self) -> _Local:
-        machine = self._host.machine
+        machine = self._target.machine
         leases = {i: lease.granted_s for i, lease in machine.lessor.leases.items()}
         position = ReplicaPosition(copy(machine.standby), machine.kv.revision)
         auth, compacted = AuthState.load(machine.auth.rows()), machine.kv.compact_revision
-        return _Local(self._host.term, position.state.number, position, compacted, leases, auth)
+        return _Local(
+            self._target.consensus.term, position.state.number, position, compacted, leases, auth
+        )

@@ -42,8 +42,8 @@ from raftkv.replication.etcd_stop import (
 from raftkv.replication.poller import MetadataPoller
 from raftkv.replication.proposals import (
     NOT_LEADING,
-    LoopHost,
     NotAppliedError,
+    Target,
     ask_loop,
     confirm_leadership,
     is_successor,
@@ -123,7 +123,7 @@ class Promotion:
 
     def __init__(
         self,
-        host: LoopHost,
+        target: Target,
         poller: MetadataPoller,
         done: Callable[[ApiError | float], None],
         *,
@@ -131,11 +131,11 @@ class Promotion:
         outdated: Sequence[str] = (),
         is_rehearsal: bool = False,
     ) -> None:
-        """``done`` is called on the loop; see ``api.host.Host.switch_over``.
+        """``done`` is called on the loop; see ``api.interfaces.StandbyControl.switch_over``.
 
         ``outdated``: the names of the members whose release knows no marks of alarms.
         """
-        self._host = host
+        self._target = target
         self._poller, self._source = poller, poller.source
         self._replication = poller.replication
         self._done = done
@@ -144,9 +144,9 @@ class Promotion:
         self._is_rehearsal = is_rehearsal
         self._way_out = ""
         """How the primary takes writes again; empty unless this attempt may have stopped it."""
-        self._term = host.term
+        self._term = target.consensus.term
         """A later leader, which may be this member again, lets the primary go on."""
-        self._number = host.machine.standby.number
+        self._number = target.machine.standby.number
 
     def run(self) -> None:
         """Try, and tell what came of it."""
@@ -168,7 +168,7 @@ class Promotion:
             self._replication.send(State.promotion_reached, Stage.IDLE)
             self._source.client.close()
         with contextlib.suppress(RuntimeError):  # the member stops
-            self._host.loop.call_soon_threadsafe(self._done, result)
+            self._target.loop.call_soon_threadsafe(self._done, result)
 
     def _judge(self, problem: Exception) -> ApiError | float:
         """What to say of an attempt that did not get through. Another one may have, at any step."""
@@ -179,7 +179,7 @@ class Promotion:
         if not self._has_taken_over():
             text = f"raftkv: not promoted{primary}: {problem}"
             return RequestError(Code.FAILED_PRECONDITION, text)
-        revision = self._host.machine.standby.promoted_at
+        revision = self._target.machine.standby.promoted_at
         text = f"raftkv: {PROMOTED_ALREADY.format(revision)}"
         if not 0 < self._replication.state.retired_revision <= revision:
             return RequestError(Code.FAILED_PRECONDITION, f"{text}, perhaps by force{primary}")
@@ -202,15 +202,15 @@ class Promotion:
 
     def _read_stops(self) -> tuple[StandbyState, list[bool]]:
         """The primary's part, and for each stop whether it is this standby's. A quorum confirms both."""
-        host, source = self._host, self._source
+        target, source = self._target, self._source
         part = read_description(source.list_errors(source.read_header()))
         stops = [
-            is_mark_of(alarm.member_id, host.cluster_id, list_names(host))
+            is_mark_of(alarm.member_id, target.consensus.cluster_id, list_names(target))
             for alarm in source.client.alarm_list()
             if alarm.kind == KIND or is_stop_mark(alarm.member_id)
         ]
         if part.phase != Phase.PRIMARY:
-            is_for_us = is_successor(list_client_urls(host), part.other)
+            is_for_us = is_successor(list_client_urls(target), part.other)
             stops.append(is_for_us and part.phase == Phase.HANDING_OVER)
         return part, stops
 
@@ -237,8 +237,8 @@ class Promotion:
 
     def _switch(self) -> float:
         self._prepare()
-        confirm_leadership(self._host)  # a former leader's token is here then
-        self._note(token=self._host.machine.standby.token or self._host.new_lease_id())
+        confirm_leadership(self._target)  # a former leader's token is here then
+        self._note(token=self._target.machine.standby.token or self._target.new_id())
         self._replication.send(State.promotion_reached, Stage.SWITCHING)
         began_s = time.monotonic()
         primary = self._stop_primary()
@@ -254,7 +254,7 @@ class Promotion:
             raise
         command = StandbyCommand(StandbyOp.PROMOTE, self._number, after=revision)
         try:
-            propose(self._host, command, self._term)
+            propose(self._target, command, self._term)
         except NotAppliedError as error:
             # Even if its alarm is still on: a later leader's call that ends it may be on its way.
             if isinstance(primary, StoppedEtcd):
@@ -267,7 +267,7 @@ class Promotion:
         """Replicate how the next leader can tell this attempt from another standby's."""
         self._demand_copy()
         command = StandbyCommand(StandbyOp.ROWS, self._number, token=token, hand_over=hand_over)
-        propose(self._host, command, self._term)
+        propose(self._target, command, self._term)
 
     def _prepare(self) -> None:
         """Do all that can be done while the primary takes writes."""
@@ -284,7 +284,7 @@ class Promotion:
             demand_one_release(chain.from_iterable(read_versions(self._source.client)))
             self._poller.copy_passwords()
         elif status.phase in ("copying", "following"):
-            is_mutual = is_successor(list_client_urls(self._host), status.other)
+            is_mutual = is_successor(list_client_urls(self._target), status.other)
             raise NotAppliedError(MUTUAL if is_mutual else CHAINED.format(status.other))
         self._compare_histories()  # without a result, the unbroken session vouches for it
         self._draw_level()
@@ -308,7 +308,7 @@ class Promotion:
                 self._poller.poll(is_whole=True)  # brings the compaction
             is_over = partial(_has_passed, time.monotonic() + OWN_COMPARISON_S)
             try:
-                verdict = Comparison(self._host, self._source, is_over, OWN_COMPARISON_S).run()
+                verdict = Comparison(self._target, self._source, is_over, OWN_COMPARISON_S).run()
             except (KvClientError, NotAppliedError) as error:
                 _LOG.debug("comparing with the primary: %s", error)
                 if is_over() or self._has_taken_over():
@@ -343,7 +343,7 @@ class Promotion:
             try:
                 self._catch_up(revision, deadline)
             except NotAppliedError:
-                behind = revision - self._host.machine.kv.revision
+                behind = revision - self._target.machine.kv.revision
                 raise NotAppliedError(
                     f"this standby is {behind} revisions behind and does not catch up"
                 ) from None
@@ -375,11 +375,14 @@ class Promotion:
             raise NotAppliedError(state.error or COMPARING)
 
     def _is_replaced(self) -> bool:
-        return (self._host.leader_id, self._host.term) != (self._host.member_id, self._term)
+        return (self._target.consensus.leader_id, self._target.consensus.term) != (
+            self._target.consensus.member_id,
+            self._term,
+        )
 
     def _has_taken_over(self) -> bool:
         """Whether a poll has completed what a leader before had begun, or somebody used force."""
-        return self._host.machine.standby.phase == Phase.PRIMARY
+        return self._target.machine.standby.phase == Phase.PRIMARY
 
     def _demand_standby(self) -> None:
         """End an attempt that another one has overtaken: no more changes arrive."""
@@ -388,38 +391,38 @@ class Promotion:
 
     def _demand_room(self) -> None:
         """Refuse while an alarm, or this member's disk, would stop writes here."""
-        alarms = self._host.machine.alarms
+        alarms = self._target.machine.alarms
         if alarms.is_stopped:  # first: NOSPACE may be on as its guard
             raise NotAppliedError(f"this standby would take no writes, as {STOP_LEFT}")
-        if ask_loop(self._host, self._host.probe_full_disk):
-            raise NotAppliedError(DISKS_FULL.format(self._host.name))
-        if alarms.is_full or self._host.mode is not Mode.NORMAL:
+        if ask_loop(self._target, self._target.backend.probe_full_disk):
+            raise NotAppliedError(DISKS_FULL.format(self._target.name))
+        if alarms.is_full or self._target.admission.mode is not Mode.NORMAL:
             raise NotAppliedError(FULL)
         if alarms.is_corrupt:
             raise NotAppliedError(DAMAGED)
 
     def _demand_copy(self) -> None:
         """Refuse if the standby has begun a new copy, or was promoted by force."""
-        state = self._host.machine.standby
+        state = self._target.machine.standby
         if (state.phase, state.number) != (Phase.FOLLOWING, self._number):
             raise NotAppliedError(CHANGED)
 
     def _stop_primary(self) -> StoppedRaftkvd | StoppedEtcd:
         """Let the primary take no more writes."""
-        host, client = self._host, self._source.client
+        target, client = self._target, self._source.client
         self._way_out = RAFTKVD_LEFT  # a call may arrive and get no answer
         try:
-            return StoppedRaftkvd(client, list_client_urls(host), host.cluster_id)
+            return StoppedRaftkvd(client, list_client_urls(target), target.consensus.cluster_id)
         except Refused as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise
         self._way_out = ETCD_LEFT
-        mark = make_mark(host.cluster_id, list_names(host), host.new_lease_id())
+        mark = make_mark(target.consensus.cluster_id, list_names(target), target.new_id())
         return StoppedEtcd(client, mark)
 
     def _catch_up(self, revision: int, deadline: float | None = None) -> None:
         deadline = deadline or time.monotonic() + CATCH_UP_S
-        while self._host.machine.kv.revision < revision:
+        while self._target.machine.kv.revision < revision:
             self._demand_standby()
             state = self._replication.state
             if state.stage is Stage.SWITCHING and (state.error or self._is_replaced()):

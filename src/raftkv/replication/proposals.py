@@ -6,12 +6,14 @@ import asyncio
 import queue
 import threading
 from collections.abc import Callable
-from typing import Final, Protocol, TypeVar
+from typing import Final, TypeVar
 
+from etcdwire.data_classes import frozen
 from raftkv.api.admission import Mode
-from raftkv.api.host import Host
+from raftkv.api.interfaces import Admission, Backend, Consensus
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.effects import Rejected
+from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
 
 WINDOW: Final = 4
@@ -25,34 +27,45 @@ DISK_FULL: Final = "the standby's disk is full: free space there, and it catches
 T = TypeVar("T")
 
 
-class LoopHost(Host, Protocol):
-    """A member, and the loop that it runs on."""
+@frozen
+class Target:
+    """The local cluster, into which a standby's threads replicate their ``Source``."""
 
     loop: asyncio.AbstractEventLoop
+    consensus: Consensus
+    machine: Machine
+    backend: Backend
+    admission: Admission
+    name: str
+    new_id: Callable[[], int]
 
 
 class NotAppliedError(Exception):
     """A command was refused or lost; says why."""
 
 
-def ask_loop(host: LoopHost, question: Callable[[], T]) -> T:
+def ask_loop(target: Target, question: Callable[[], T]) -> T:
     """Run a function on the loop. Raises ``NotAppliedError`` if the member is stopping."""
     answer: queue.SimpleQueue[T] = queue.SimpleQueue()
     try:
-        host.loop.call_soon_threadsafe(lambda: answer.put(question()))
+        target.loop.call_soon_threadsafe(lambda: answer.put(question()))
         return answer.get(timeout=ANSWER_TIMEOUT_S)
     except (RuntimeError, queue.Empty):
         raise NotAppliedError("the member is stopping") from None
 
 
-def list_client_urls(host: LoopHost) -> list[str]:
+def list_client_urls(target: Target) -> list[str]:
     """Where clients reach this cluster. This tells standbys apart that have the same ID."""
-    return [url for member in host.membership.members.values() for url in member.client_urls]
+    return [
+        url
+        for member in target.consensus.membership.members.values()
+        for url in member.client_urls
+    ]
 
 
-def list_names(host: LoopHost) -> list[str]:
+def list_names(target: Target) -> list[str]:
     """The same with its token, which also tells those apart that have the same URLs."""
-    return [*list_client_urls(host), str(host.machine.standby.token)]
+    return [*list_client_urls(target), str(target.machine.standby.token)]
 
 
 def is_successor(urls: list[str], successor: str) -> bool:
@@ -60,7 +73,7 @@ def is_successor(urls: list[str], successor: str) -> bool:
     return not set(urls).isdisjoint(successor.split(","))
 
 
-def confirm_leadership(host: LoopHost) -> None:
+def confirm_leadership(target: Target) -> None:
     """Wait until whatever was proposed before, here or by a former leader, is applied or lost.
 
     An entry that does nothing shows it: it comes behind them, and commits only for a leader.
@@ -72,19 +85,22 @@ def confirm_leadership(host: LoopHost) -> None:
     nothing = encode_standby(StandbyCommand(StandbyOp.ROWS))  # void: each copy has a number
 
     def ask() -> None:
-        term = host.term
+        term = target.consensus.term
 
         def applied(result: object) -> None:  # perhaps by way of another leader
-            is_leader = host.leader_id == host.member_id and host.term == term
+            is_leader = (
+                target.consensus.leader_id == target.consensus.member_id
+                and target.consensus.term == term
+            )
             answer.put(is_leader and not isinstance(result, str))
 
-        if host.leader_id == host.member_id:
-            host.propose(nothing, _Waiter(note=applied))
+        if target.consensus.leader_id == target.consensus.member_id:
+            target.consensus.propose(nothing, _Waiter(note=applied))
         else:
             answer.put(False)
 
     try:
-        host.loop.call_soon_threadsafe(ask)
+        target.loop.call_soon_threadsafe(ask)
         is_leader = answer.get(timeout=ANSWER_TIMEOUT_S)
     except (RuntimeError, queue.Empty):
         is_leader = False
@@ -100,16 +116,16 @@ class Proposals:
     """
 
     def __init__(
-        self, host: LoopHost, failed: Callable[[], None] = lambda: None, term: int | None = None
+        self, target: Target, failed: Callable[[], None] = lambda: None, term: int | None = None
     ) -> None:
         """Begin nothing yet.
 
         Args:
-            host: the member.
+            target: where to propose.
             failed: is called on the loop: perhaps the thread waits for something else.
             term: the only one in which to propose; None for any that this member leads.
         """
-        self._host = host
+        self._target = target
         self._term = term
         self._failed = failed
         self._room = threading.Semaphore(WINDOW)
@@ -121,18 +137,21 @@ class Proposals:
         self._wait()
         waiter = _Waiter(note=self._settle)
         try:
-            self._host.loop.call_soon_threadsafe(self._propose, command, waiter)
+            self._target.loop.call_soon_threadsafe(self._propose, command, waiter)
         except RuntimeError:
             raise NotAppliedError("the member is stopping") from None
         if len(command) > ALONE_BYTES:
             self.finish()
 
     def _propose(self, command: bytes, waiter: _Waiter) -> None:
-        host = self._host
-        if self._error or Mode.STALLED in host.mode:
+        target = self._target
+        if self._error or Mode.STALLED in target.admission.mode:
             self._settle(self._error or DISK_FULL)
-        elif host.leader_id == host.member_id and self._term in (None, host.term):
-            host.propose(command, waiter)
+        elif target.consensus.leader_id == target.consensus.member_id and self._term in (
+            None,
+            target.consensus.term,
+        ):
+            target.consensus.propose(command, waiter)
         else:
             self._settle(NOT_LEADING)
 
@@ -152,7 +171,9 @@ class Proposals:
 
     def _explain(self, reason: str) -> NotAppliedError:
         """A command that waits for space in the log is given up as if its leader were gone."""
-        return NotAppliedError(DISK_FULL if Mode.DISK_FULL in self._host.mode else reason)
+        return NotAppliedError(
+            DISK_FULL if Mode.DISK_FULL in self._target.admission.mode else reason
+        )
 
     def _settle(self, result: object) -> None:
         if isinstance(result, tuple):
@@ -163,9 +184,9 @@ class Proposals:
         self._room.release()
 
 
-def propose(host: LoopHost, command: StandbyCommand, term: int | None) -> bytes:
+def propose(target: Target, command: StandbyCommand, term: int | None) -> bytes:
     """Replicate one command, and return the encoded state after it. See ``Proposals``."""
-    proposals = Proposals(host, term=term)
+    proposals = Proposals(target, term=term)
     proposals.submit(encode_standby(command))
     return proposals.finish()[1]
 

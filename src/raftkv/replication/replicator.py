@@ -22,12 +22,7 @@ from kvclient.archive.sparing import spare_leader
 from raftkv.api.admission import Mode
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import RESERVE_BYTES, says_full
-from raftkv.replica.state.standby import (
-    Phase,
-    StandbyCommand,
-    StandbyOp,
-    StandbyState,
-)
+from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, StandbyState
 from raftkv.replication.backlog import Backlog
 from raftkv.replication.backoff import Backoff
 from raftkv.replication.copy_policy import find_loss, is_no_successor, leads_back, leads_in_circle
@@ -38,9 +33,9 @@ from raftkv.replication.full_copy import Copy, LargeRevisions, NewCopyNeeded
 from raftkv.replication.proposals import (
     DISK_FULL,
     STOPPED,
-    LoopHost,
     NotAppliedError,
     Proposals,
+    Target,
     ask_loop,
     confirm_leadership,
     list_client_urls,
@@ -103,7 +98,7 @@ class Replicator:
 
     def __init__(
         self,
-        host: LoopHost,
+        target: Target,
         settings: FollowSettings,
         replication: Replication,
         spool: Path,
@@ -111,7 +106,7 @@ class Replicator:
         ask_disks: Callable[[], DiskSpace],
     ) -> None:
         """``spool`` is the temporary file for a snapshot of the primary."""
-        self._host, self._replication, self._spool = host, replication, spool
+        self._target, self._replication, self._spool = target, replication, spool
         self._large, self._ask_disks = large, ask_disks
         self._stopped = replication.stopped
         self._endpoints = ",".join(settings.endpoints)
@@ -134,10 +129,10 @@ class Replicator:
         """Follow, and start again after any failure."""
         backoff = Backoff(PAUSE_S, PAUSE_MAX_S)
         while not self._stopped.is_set():
-            before, began_s = self._host.machine.kv.revision, time.monotonic()
+            before, began_s = self._target.machine.kv.revision, time.monotonic()
             try:
                 self._follow()
-                if self._is_broken and Mode.DISK_FULL in self._host.mode:
+                if self._is_broken and Mode.DISK_FULL in self._target.admission.mode:
                     self._note(DISK_FULL)
             except NewCopyNeeded as error:
                 self._note(str(error))
@@ -153,7 +148,7 @@ class Replicator:
                 _LOG.exception("following failed")
                 self._note(f"{type(error).__name__}: {error}")
             self._replication.send(State.session_closed)  # a refusal may hide a restore too
-            if self._host.machine.kv.revision != before:
+            if self._target.machine.kv.revision != before:
                 backoff.reset()
             self._stopped.wait(backoff.fail(time.monotonic()))
         self._source.client.close()
@@ -174,16 +169,16 @@ class Replicator:
     def _follow(self) -> None:
         """Follow as long as it goes, if need be after making a copy."""
         source, self._is_broken = self._source, False
-        self._term = ask_loop(self._host, lambda: self._host.term)
-        position = ask_loop(self._host, self._read_position)
+        self._term = ask_loop(self._target, lambda: self._target.consensus.term)
+        position = ask_loop(self._target, self._read_position)
         if position.state.phase == Phase.COPYING:
             self._demand_room()  # a full log would confirm nothing, and not say why
         if position.state.phase in (Phase.PRIMARY, Phase.COPYING):
-            confirm_leadership(self._host)  # its log may hold a whole copy, or the end of one
-            position = ask_loop(self._host, self._read_position)
+            confirm_leadership(self._target)  # its log may hold a whole copy, or the end of one
+            position = ask_loop(self._target, self._read_position)
         if position.state.phase == Phase.PRIMARY:
             self._begin(0)  # no writes from now on, even if the primary cannot be reached
-            position = ask_loop(self._host, self._read_position)
+            position = ask_loop(self._target, self._read_position)
         if position.state.phase == Phase.FOLLOWING:
             self._demand_room()
         spare_leader(source.client, self._replication.state.due_revision)
@@ -195,7 +190,7 @@ class Replicator:
         else:
             return
         # What was seen above may be days old.
-        position, header = ask_loop(self._host, self._read_position), self._read_header()
+        position, header = ask_loop(self._target, self._read_position), self._read_header()
         self._demand_source(position, header)
         self._copy(reason, header)
 
@@ -227,7 +222,7 @@ class Replicator:
         if obstacle and self._unreadable.is_waiting(time.monotonic()):
             raise NotAppliedError(obstacle)
         with self._read_ahead(header, session.revision) as backlog:
-            given = self._host, source.pin(header), replication, number, replication.state.epoch
+            given = self._target, source.pin(header), replication, number, replication.state.epoch
             spawn("verification", partial(verify, *given))
             self._apply(session, backlog)
 
@@ -238,7 +233,7 @@ class Replicator:
         """Replicate where the primary is reached, if that has changed: ``find_loss`` asks for it."""
         if self._endpoints != state.other:
             command = StandbyCommand(StandbyOp.ROWS, state.number, other=self._endpoints)
-            propose(self._host, command, self._term)
+            propose(self._target, command, self._term)
 
     def _demand_source(self, position: ReplicaPosition, header: ResponseHeader) -> None:
         """Raise ``NotAppliedError`` unless this cluster's data may replace the standby's."""
@@ -257,7 +252,7 @@ class Replicator:
             raise NotAppliedError(circle)
         if is_no_successor(position, self._endpoints, status.promoted_at if status else 0):
             raise NotAppliedError(NO_SUCCESSOR.format(position.state.other))
-        own_id = self._host.cluster_id
+        own_id = self._target.consensus.cluster_id
         if position.state.phase != Phase.FOLLOWING and source.has_retired(status, own_id):
             has_data = position.state.phase == Phase.RETIRED
             raise NotAppliedError(BOTH_RETIRED if has_data else DATA_LOST)
@@ -273,7 +268,7 @@ class Replicator:
 
         if leads_in_circle(position, status, self._endpoints):
             return CIRCLE
-        cluster_id, urls = self._host.cluster_id, list_client_urls(self._host)
+        cluster_id, urls = self._target.consensus.cluster_id, list_client_urls(self._target)
         return ITSELF if leads_back(position, status, cluster_id, urls, list_its_urls) else ""
 
     def _read_ahead(self, header: ResponseHeader, start_revision: int) -> Backlog:
@@ -282,10 +277,10 @@ class Replicator:
     def _apply(self, session: ReplicationSession, backlog: Backlog) -> None:
         """Replicate changes until the feed ends."""
         replication, endpoint = self._replication, self._source.client.preferred_endpoint
-        proposals = Proposals(self._host, self._break, self._term)
+        proposals = Proposals(self._target, self._break, self._term)
         note = partial(self._large.note, self._term)
         obstacle = self._find_obstacle(session.revision)  # to meet it again takes long
-        number = self._host.machine.standby.number
+        number = self._target.machine.standby.number
 
         def is_over() -> bool:
             is_forked = bool(replication.state.find_fork(number))
@@ -305,14 +300,17 @@ class Replicator:
                 if replication.state.error == obstacle != "":
                     replication.send(State.failed, self._find_obstacle(session.revision))
                 replication.send(State.changes_applied)
-                self._has_named_disk &= Mode.DISK_FULL in self._host.mode
+                self._has_named_disk &= Mode.DISK_FULL in self._target.admission.mode
         finally:
             replication.send(State.session_closed)  # now: recovering from the error may take long
 
     def _claim_room(self, size_bytes: int) -> None:
         """Count a command, and ask for room again when that is due; see ``_demand_room``."""
         self._unasked_bytes += size_bytes
-        is_due = Mode.DISK_FULL in self._host.mode and time.monotonic() >= self._room_until_s
+        is_due = (
+            Mode.DISK_FULL in self._target.admission.mode
+            and time.monotonic() >= self._room_until_s
+        )
         if is_due or self._unasked_bytes > ROOM_HOLDS_BYTES:
             self._demand_room()
 
@@ -329,12 +327,12 @@ class Replicator:
             if room.has_quorum or not room.full:
                 self._room_until_s, self._unasked_bytes = time.monotonic() + ROOM_HOLDS_S, 0
                 return
-        is_here = self._host.name in room.full
+        is_here = self._target.name in room.full
         raise NotAppliedError(DISK_FULL if is_here else OTHERS_FULL.format(", ".join(room.full)))
 
     def _read_position(self) -> ReplicaPosition:
         """On the loop: what this standby has."""
-        machine = self._host.machine
+        machine = self._target.machine
         kv = machine.kv
         state = decode(StandbyState, encode(machine.standby))
         is_whole = state.phase == Phase.FOLLOWING and kv.revision > kv.compact_revision
@@ -345,7 +343,7 @@ class Replicator:
     def _begin(self, source_id: int) -> StandbyState:
         """Forget all keys, so that a copy can begin."""
         command = StandbyCommand(StandbyOp.BEGIN, other=self._endpoints, source_id=source_id)
-        return decode(StandbyState, propose(self._host, command, self._term))
+        return decode(StandbyState, propose(self._target, command, self._term))
 
     def _copy(self, reason: str, header: ResponseHeader) -> None:
         """Make a copy, and go on with what has changed since it was begun."""
@@ -360,7 +358,7 @@ class Replicator:
                 raise NotAppliedError("the snapshot is of a member that lags")
             _LOG.info("copied the primary up to revision %d", revision)
             self._replication.send(State.verified, self._replication.state.epoch)
-            position = ask_loop(self._host, self._read_position)
+            position = ask_loop(self._target, self._read_position)
             # The primary is not asked again: it may be lost by now, and what was read still counts.
             copied = ResponseHeader(header.cluster_id, revision=revision)
             self._apply(ReplicationSession(position, copied, endpoints=self._endpoints), backlog)
@@ -377,7 +375,7 @@ class Replicator:
         This member's own disk is not waited for, as the snapshot lies there until the copy ends.
         """
         before = self._replication.state.error
-        while Mode.DISK_FULL not in self._host.mode:
+        while Mode.DISK_FULL not in self._target.admission.mode:
             try:
                 self._claim_room(len(command))
                 break
@@ -397,13 +395,13 @@ class Replicator:
         save = partial(source.save_snapshot, is_over=self._stopped.is_set)
         with closing(source.client), self._download.fetch(save) as snapshot:
             self._demand_going_on(backlog)
-            position = ask_loop(self._host, self._read_position)
+            position = ask_loop(self._target, self._read_position)
             demand_readable(position, snapshot, lambda _: self._demand_going_on(backlog))
-            keep_former_data(self._host, position, self._spool, snapshot.stat().st_size)
+            keep_former_data(self._target, position, self._spool, snapshot.stat().st_size)
             self._demand_going_on(backlog)
             state = self._begin(source_id)
             self._replication.send(State.users_verified, self._replication.state.epoch)
-            proposals = Proposals(self._host, term=self._term)
+            proposals = Proposals(self._target, term=self._term)
             copy = Copy(state.number, source_id, partial(self._submit_copied, proposals))
             import_file(snapshot, copy)
             copy.complete()

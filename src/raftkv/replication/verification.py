@@ -21,7 +21,7 @@ from kvclient.archive.histories import Evidence, Verdict, compare_histories
 from kvclient.archive.phases import read_status
 from kvclient.errors import is_compacted
 from raftkv.replication.backoff import Backoff
-from raftkv.replication.proposals import LoopHost, NotAppliedError, ask_loop
+from raftkv.replication.proposals import NotAppliedError, Target, ask_loop
 from raftkv.replication.source import Source
 from raftkv.replication.state import State
 from raftkv.replication.tasks import Replication
@@ -51,23 +51,23 @@ _LOG: Final = logging.getLogger("raftkv.following")
 
 
 def _read_store(
-    host: LoopHost, read: Callable[[KeyValueStore], T], is_over: Callable[[], bool]
+    target: Target, read: Callable[[KeyValueStore], T], is_over: Callable[[], bool]
 ) -> T:
     """Read in one turn of the loop. Raises ``NotAppliedError`` if the rows are gone, or it is over."""
 
     def attempt() -> list[T]:
         try:
-            return [read(host.machine.kv)]
+            return [read(target.machine.kv)]
         except ApiError:
             return []
 
-    found = ask_loop(host, attempt)
+    found = ask_loop(target, attempt)
     if not found or is_over():
         raise NotAppliedError("the rows here have changed, or it was stopped")
     return found[0]
 
 
-def count_keys_here(host: LoopHost, revision: int) -> int:
+def count_keys_here(target: Target, revision: int) -> int:
     """Count the standby's keys at a revision, one slice in each turn of the loop."""
 
     def count_slice(first: bytes, kv: KeyValueStore) -> tuple[int, bytes | None]:
@@ -77,7 +77,7 @@ def count_keys_here(host: LoopHost, revision: int) -> int:
     total = 0
     key: bytes | None = _ALL
     while key is not None:
-        count, key = _read_store(host, partial(count_slice, key), lambda: False)
+        count, key = _read_store(target, partial(count_slice, key), lambda: False)
         total += count
     return total
 
@@ -93,7 +93,7 @@ def _follows_on(row_id: int, row: bytes, previous: bytes | None) -> bool:
 
 
 def find_misfits(
-    host: LoopHost, after: int, revision: int, is_over: Callable[[], bool]
+    target: Target, after: int, revision: int, is_over: Callable[[], bool]
 ) -> Iterator[_Misfit]:
     """Changes, between two revisions, that do not follow on what the standby had of their keys.
 
@@ -118,7 +118,7 @@ def find_misfits(
 
     next_id = after + 1 << REVISION_SHIFT
     while next_id < end:
-        misfit, next_id = _read_store(host, partial(search_slice, next_id), is_over)
+        misfit, next_id = _read_store(target, partial(search_slice, next_id), is_over)
         if misfit is not None:
             yield misfit
 
@@ -133,14 +133,14 @@ def _compare(
 
 
 def verify(
-    host: LoopHost, source: Source, replication: Replication, number: int, epoch: int
+    target: Target, source: Source, replication: Replication, number: int, epoch: int
 ) -> None:
     """Compare a copy with the primary until the result is known, or the epoch is over."""
 
     def is_over() -> bool:
         return replication.stopped.is_set() or replication.state.epoch != epoch
 
-    comparison = Comparison(host, source, is_over, ANSWER_S)
+    comparison = Comparison(target, source, is_over, ANSWER_S)
     backoff, pause_s = Backoff(2 * PAUSE_S, PAUSE_MAX_S), PAUSE_S
     with source.client:
         while not (replication.stopped.wait(pause_s) or is_over()):
@@ -166,10 +166,10 @@ class Comparison:
     """Gathers the evidence that decides whether the primary has the standby's history."""
 
     def __init__(
-        self, host: LoopHost, source: Source, is_over: Callable[[], bool], answer_s: float
+        self, target: Target, source: Source, is_over: Callable[[], bool], answer_s: float
     ) -> None:
         """``answer_s``: how long a hash or a page of keys may take to arrive."""
-        self._host = host
+        self._target = target
         self._source = source
         self._is_over = is_over
         self._answer_s = answer_s
@@ -180,8 +180,8 @@ class Comparison:
         Raises:
             NotAppliedError: the two have different compactions at the moment, or ``is_over`` said so.
         """
-        source, host = self._source, self._host
-        compacted = max(ask_loop(host, lambda: host.machine.kv.compact_revision), 0)
+        source, target = self._source, self._target
+        compacted = max(ask_loop(target, lambda: target.machine.kv.compact_revision), 0)
         if compacted > 1 and not source.has_compacted(compacted - 1):
             return compare_histories(Evidence(oldest=compacted), Evidence(oldest=compacted - 1))
         if read_status(source.client) is None:
@@ -206,7 +206,7 @@ class Comparison:
 
         Each request names the end of its page, because etcd counts all keys up to the end.
         """
-        revision = ask_loop(self._host, lambda: self._host.machine.kv.revision)
+        revision = ask_loop(self._target, lambda: self._target.machine.kv.revision)
         first = _ALL
         while True:
             ours, end = self._read_page(first, revision)
@@ -222,7 +222,7 @@ class Comparison:
             first = end
         # Changes since the break may have overwritten every key that differed. The primary's own
         # history can have misfits too: ``etcdctl migrate`` writes over and beside a key's rows.
-        for key, changed, row in find_misfits(self._host, compacted, revision, self._is_over):
+        for key, changed, row in find_misfits(self._target, compacted, revision, self._is_over):
             ours = [decode(m.KeyValue, row)] if row else []
             before = _compare(revision, ours, None, self._read_key(key, changed - 1))
             if before.is_forked:
@@ -247,18 +247,18 @@ class Comparison:
             rows = kv.rows.get_many(row_ids, SEARCH_BYTES - 1)
             return rows, keys[len(rows)] if len(rows) < len(keys) else rest or _ALL
 
-        rows, end = _read_store(self._host, read, self._is_over)
+        rows, end = _read_store(self._target, read, self._is_over)
         return [decode(m.KeyValue, row) for row in rows], end
 
     def _hash_here(self) -> KeyValueHash:
         """Compute ``HashKV`` of the current revision, one slice in each turn of the loop."""
-        work = _read_store(self._host, lambda kv: KeyValueHash(kv, kv.revision), self._is_over)
+        work = _read_store(self._target, lambda kv: KeyValueHash(kv, kv.revision), self._is_over)
 
         def step(kv: KeyValueStore) -> bool:
             if not work.is_of(kv):
                 raise COMPACTED.copy()
             return work.step()
 
-        while not _read_store(self._host, step, self._is_over):
+        while not _read_store(self._target, step, self._is_over):
             pass
         return work

@@ -12,8 +12,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from raftkv.api.pages import plain
-from raftkv.api.pages.http import HttpReply, HttpRequest, not_found
 from raftkv.api.pages.origins import Origins
 from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
 from raftkv.backend.errors import StorageError as BackendError
@@ -26,24 +24,18 @@ from raftkv.server.disks.needs_repair import recording_reason
 from raftkv.server.disks.owners import naming_owner
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
 from raftkv.server.disks.space import make_room
-from raftkv.server.member import LocalMember
+from raftkv.server.member import LocalMember, build_member
 from raftkv.server.peers.links import PeerConnection, PeerConnections
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.garbage import start_collecting
-from raftkv.server.process.notify import (
-    StartProgress,
-    describe_serving,
-    notify_systemd,
-    start_logging,
-)
+from raftkv.server.process.notify import StartProgress, notify_systemd, start_logging
 from raftkv.server.process.standard_error import print_last_line
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_calls import Http2Calls
 from raftkv.server.protocols.http2_codec import Http2Codec
-from raftkv.server.samples.recorder import Recorder
 from raftkv.server.settings import flag_table, flags
 from raftkv.server.settings.config import Config, check, check_first_start, list_doubts
-from raftkv.server.settings.flags import ConfigError
+from raftkv.server.settings.flag_values import ConfigError
 from raftkv.server.sockets.connection import (
     Codec,
     Connection,
@@ -55,14 +47,13 @@ from raftkv.server.sockets.listeners import Bound, Listener, bind_all
 from raftkv.server.startup.force_new_cluster import check_forced_first_start, force
 from raftkv.server.startup.history_check import check_not_called, check_not_seen, check_restart
 from raftkv.server.startup.join import ask_members
-from raftkv.server.startup.readiness import say_ready
+from raftkv.server.startup.readiness import log_ready
 from raftkv.server.trust.contexts import Contexts, load_contexts
 from raftkv.server.trust.guard import Guard
 from raftkv.server.trust.reloading import Reloader
 from raftkv.server.workers.pool import Planes, Workers, make_settings
 from raftkv.values import Member
 
-SAMPLES_FILE: Final = "samples"
 STOP_TIMEOUT_S: Final = 5.0
 SWITCH_INTERVAL_S: Final = 0.001
 """The disk threads need the interpreter for microseconds; the default would make them wait 5 ms."""
@@ -152,8 +143,8 @@ class _Daemon:
         sys.setrecursionlimit(sys.getrecursionlimit() + LOGGED_DEPTH_MAX)
         loop = new_event_loop()
         try:
-            recorder = loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))
-            self._close_files(recorder)
+            loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))
+            self._close_files()
         finally:
             loop.set_exception_handler(lambda *_: None)  # tasks that are cut off have not failed
             loop.close()
@@ -204,15 +195,13 @@ class _Daemon:
         contexts: Contexts,
         bound: Sequence[Bound],
         known: Sequence[Member],
-    ) -> Recorder:
+    ) -> None:
         self._loop = loop
-        member = LocalMember(self._config, opened, loop, contexts.dial, known, self._stop_now)
-        self._member = member
-        member.on_first_leader = self._started
+        self._member = member = build_member(
+            self._config, opened, loop, contexts.dial, known, self._audit_log, self._stop_now
+        )
         if self._audit_log is not None:
-            member.audit = self._audit_log
-            self._audit_log.begin(loop.call_soon)
-            member.audit_search = self._audit_log.files
+            self._audit_log.start()
             loop.add_signal_handler(signal.SIGHUP, self._audit_log.reopen)
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop_gracefully)
@@ -230,7 +219,7 @@ class _Daemon:
             self._start_workers(planes)
         self._peers.use(contexts.peer_guard, contexts.members)
         self._contexts = contexts
-        if opened.member_id not in member.membership.members:
+        if opened.member_id not in member.driver.membership.members:
             # It joins: until it has caught up it would call an empty store the cluster's.
             await self._listen("peer", "metrics")
             member.readiness.announce = self._admit_clients
@@ -238,26 +227,24 @@ class _Daemon:
             await self._listen("peer", "metrics", "client")
         self._reloader.watch(loop, self._use)
         _LOG.info(
-            "starting member %x %r in cluster %x", opened.member_id, member.name, opened.cluster_id
+            "starting member %x %r in cluster %x",
+            opened.member_id,
+            self._config.name,
+            opened.cluster_id,
         )
         if self._config.advertise_client:
             _LOG.info("dashboard: %s/dashboard", self._config.advertise_client[0])
         notify_systemd("STATUS=waiting for a leader")
         member.start()
-        recorder = Recorder(member, data_dir.paths(self._config)[0] / SAMPLES_FILE)
-        recorder.start()
-        member.samples = recorder
         start_collecting()
         await self._stopped.wait()
-        member.driver.stop()
+        member.stop()
         if self._workers is not None:
             self._workers.stop()
-        return recorder
 
-    def _close_files(self, recorder: Recorder) -> None:
+    def _close_files(self) -> None:
         """Only after the loop's last iteration, whose timers and requests may read the store."""
-        self._member.stop_writing()
-        recorder.stop()
+        self._member.close()
         if self._audit_log is not None:
             self._audit_log.stop()
         _LOG.info("stopped")
@@ -281,20 +268,27 @@ class _Daemon:
             await self._listen("client")
         except ConfigError as error:
             self._stop_now(str(error), 1)
-        say_ready()
+        log_ready()
 
     def _client_planes(self, member: LocalMember) -> Planes:
         """What serves clients' plain HTTP."""
         origins = Origins(self._config.cors, self._config.host_whitelist)
-        serve = partial(plain.handle, member)
+        serve = member.api.http.handle
         return Planes(origins.protect(serve, is_tls=False), origins.protect(serve, is_tls=True))
 
     def _start_workers(self, planes: Planes) -> None:
         """Have other processes carry the client connections."""
         member = self._member
         bound = [one.bound for one in self._client_listeners()]
-        settings = make_settings(self._config, member, bound)
-        self._workers = workers = Workers(self._loop, member, member.outbox, planes, settings)
+        settings = make_settings(self._config, bound)
+        self._workers = workers = Workers(
+            self._loop,
+            member.api.dispatcher,
+            member.driver.metrics,
+            member.driver.outbox,
+            planes,
+            settings,
+        )
         for index, listener in enumerate(self._client_listeners()):
             listener.pass_on = partial(workers.hand_over, index)
         workers.start(self._config.workers_count)
@@ -312,8 +306,8 @@ class _Daemon:
         )
         for group in (client, client_tls):
             group.takes_common_names = self._config.client_tls.client_cert_auth
-        metrics = self._group(partial(_metrics_plane, member), guard, grpc=False)
-        peer_plain = self._group(partial(plain.handle_peer_plane, member), _NO_GUARD, grpc=False)
+        metrics = self._group(member.api.http.handle_metrics_plane, guard, grpc=False)
+        peer_plain = self._group(member.api.http.handle_peer_plane, _NO_GUARD, grpc=False)
         peers = PeerConnections(member.peers, lambda: Connection(peer_plain))
         self._peers = peers
         return {
@@ -341,17 +335,17 @@ class _Daemon:
 
         def make(connection: Connection, is_http2: bool) -> Codec:  # noqa: FBT001 - see group
             if is_http2:
-                return Http2Codec(connection, Http2Calls(connection, member, plane, grpc=grpc))
-            return Http1Codec(connection, member.limits.max_request_bytes, plane)
+                return Http2Codec(
+                    connection, Http2Calls(connection, member.api.dispatcher, plane, grpc=grpc)
+                )
+            return Http1Codec(connection, self._config.max_request_bytes, plane)
 
-        group = Connections(self._loop, make, guard, self._config.client_policy, member.outbox)
-        group.traffic = member.metrics
+        group = Connections(
+            self._loop, make, guard, self._config.client_policy, member.driver.outbox
+        )
+        group.traffic = member.driver.metrics
         self._groups.append(group)
         return group
-
-    def _started(self) -> None:
-        notify_systemd("READY=1")
-        notify_systemd(describe_serving(self._member.machine.standby))
 
     # --- stopping ---------------------------------------------------------------------------
 
@@ -365,13 +359,13 @@ class _Daemon:
         self._reloader.stop()
         for listener in self._listeners:
             listener.close()
-        if self._member.leader_id == self._member.member_id:
-            self._member.step_down(self._drain)
+        if self._member.driver.leader_id == self._member.driver.member_id:
+            self._member.driver.step_down(self._drain)
         else:
             self._drain()
 
     def _drain(self) -> None:
-        self._member.open_streams.stop()
+        self._member.api.dispatcher.stop()
         for group in self._groups:
             group.drain()
         if self._workers is not None:
@@ -407,8 +401,3 @@ class _Daemon:
 
 def _is_client_tls(bound: Bound) -> bool:
     return bound.plane == "client" and bound.url.is_tls
-
-
-def _metrics_plane(host: LocalMember, request: HttpRequest, reply: HttpReply) -> None:
-    if not plain.handle_metrics_plane(host, request, reply):
-        not_found(reply)

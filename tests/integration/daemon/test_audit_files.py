@@ -33,7 +33,7 @@ from tests.kit.wire import Wire
 @contextmanager
 def running(file: Path, size_max: int = 0, former_max: int = 2) -> Iterator[AuditLog]:
     log = AuditLog(AuditSettings(str(file), AuditFilter(), size_max, former_max))
-    log.begin(lambda _: None)
+    log.start()
     try:
         yield log
     finally:

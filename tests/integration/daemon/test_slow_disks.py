@@ -140,7 +140,7 @@ def test_leadership_moves_off_the_slowest_disk(tmp_path: Path) -> None:
             wait_for(lambda: leads(cluster, others, position), 60, "another one leads")
             writer.wait_acknowledged(200, timeout_s=20)
             assert leads(cluster, others, position)
-        assert "it shall lead" in slow.log.read_text()
+        assert "ms: transferring leadership" in slow.log.read_text()
         writer.stop()
         assert writer.lost(cluster.endpoints) == []
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 from types import ModuleType
 from typing import Any
 
-from raftkv.api.v3 import kv as v3_kv
+from raftkv.api.v3 import reads as v3_reads
 from raftkv.lease.clock import LeaseClock
 from raftkv.lease.lessor import Lease, Lessor
 from raftkv.raft.core import RaftCore
@@ -213,7 +213,7 @@ _REPLACEMENTS: dict[str, list[Replacement]] = {
     "snapshot-forgets-configuration": [(Applier, "install_state", _install_without_configuration)],
     "removed-voter-counted": [(RaftCore, "set_configuration", _keep_removed_voters)],
     "apply-out-of-order": [(LogView, "slice_applicable", _swap_neighbours)],
-    "comparisons-read-locally": [(v3_kv, "may_read_locally", _always)],
+    "comparisons-read-locally": [(v3_reads, "may_read_locally", _always)],
     "read-confirmed-by-any-follower": [(Leader, "is_confirmed_by", _has_committed)],
     "follower-read-before-own-commit": [(Leader, "is_confirmed_by", _is_quorum_with)],
     "read-joins-old-round": [(ReadRounds, "gather", _join_round)],

@@ -8,20 +8,16 @@ position in the log at which the member answered.
 from __future__ import annotations
 
 from collections.abc import Callable
-from types import SimpleNamespace
-from typing import Any, Final
+from typing import Final
 
 from etcdwire.errors import ApiError
-from etcdwire.hot import HeaderEncoder
 from etcdwire.messages import Compare, CompareTarget, TxnRequest
 from etcdwire.protobuf import encode
-from raftkv.api.host import Limits
-from raftkv.api.v3 import kv as v3_kv
 from raftkv.api.waiters import ReadyWaiter
-from raftkv.store.interfaces import NoRows
-from raftkv.store.mvcc import KeyValueStore
-from tests.kit.one_member import Answer
+from tests.kit.kv_service import make_kv_service
+from tests.kit.one_member import Answer, new_machine
 
+_EMPTY: Final = new_machine()
 _GUARD: Final = encode(TxnRequest([Compare(target=CompareTarget.VERSION, key=b"k", version=0)]))
 
 
@@ -42,12 +38,4 @@ class _Call(Answer):
 
 def compare(read: Callable[[ReadyWaiter], None], done: Callable[[], None]) -> None:
     """Send one to a member that reads with ``read``; ``done`` is called with its answer."""
-    host: Any = SimpleNamespace(
-        limits=Limits(128, 1 << 20, 1 << 30),
-        machine=SimpleNamespace(kv=KeyValueStore(NoRows()), is_guarded=False),
-        headers=HeaderEncoder(1, 1),
-        term=1,
-        turns=SimpleNamespace(client=0),
-        read=read,
-    )
-    v3_kv.txn(host, _Call(done), _GUARD)
+    make_kv_service(_EMPTY, read=read).txn([(_Call(done), _GUARD, None)], _Call.fail)

@@ -19,6 +19,7 @@ from etcdwire.own_services.standby import STOP_MARK
 from raftkv.api.admission import Mode
 from raftkv.api.measures.counters import Metrics
 from raftkv.api.services import new_method_counters
+from raftkv.replica.state.standby import Phase
 from raftkv.server.peers.peers import Peers
 from raftkv.server.samples import recorder
 from raftkv.server.samples.machine import MachineCounters
@@ -96,7 +97,7 @@ class SteppedRecorder(Recorder):
     """Without threads and timers."""
 
     def __init__(self, member: Any, file: Path) -> None:
-        super().__init__(member, file)
+        super().__init__(member, member.machine, member.metrics, member, member, member, file)
         self._standstills = Standstills(member.monotonic)
         self._due_s = member.monotonic() + LOOK_S
 
@@ -131,7 +132,7 @@ class Member:
         self.term = self.leader_id = self.accepted = self.delayed = 0
         self.slept_s = self.cpu_s = self.core_wait_s = self.turned_s = self.late_s = 0.0
         self.hung_s = self.writing_s = self.throttled_s = 0.0
-        self.replica = SimpleNamespace(last_index=0)
+        self.status = SimpleNamespace(last_index=0)
         self.mode, self.turns = Mode.NORMAL, False
         self.membership = history
         self.machine = SimpleNamespace(
@@ -140,7 +141,7 @@ class Member:
             tree=SimpleNamespace(index=0),
             counts_v2={},
             hub=SimpleNamespace(watchers_count=0),
-            standby=SimpleNamespace(number=0, promoted_at=0),
+            standby=SimpleNamespace(number=0, promoted_at=0, phase=Phase.PRIMARY),
         )
 
     def monotonic(self) -> float:
@@ -164,7 +165,7 @@ class Member:
     def call_later(self, *_: object) -> None:
         """``step`` calls."""
 
-    def peer_trouble(self, member_id: int) -> str:
+    def trouble(self, member_id: int) -> str:
         if "down" in self.history.members[member_id].faults:
             return "Connection refused"
         return "certificate is revoked" if "refused" in self.faults else ""
@@ -216,7 +217,7 @@ class Member:
 
     def _write_log(self) -> None:
         """As the log's thread does: a write that hangs is timed only when it has ended."""
-        self.replica.last_index += 1
+        self.status.last_index += 1
         if "hung write" in self.faults:
             self.writing_s = self.writing_s or self.monotonic()
             return

@@ -36,10 +36,9 @@ class Cluster(OneMember):
         super().__init__()
         self.client_url = f"http://{name or number}"
         self.cluster_id = ClusterId(number)
-        self.headers = type(self.headers)(number, 2)
         self.config = check(read((), {}))
         self.loop = SimpleNamespace(call_soon_threadsafe=lambda run, *given: run(*given))
-        self.new_lease_id = lambda: chance.getrandbits(62)  # type: ignore[method-assign]
+        self.new_id = lambda: chance.getrandbits(62)  # type: ignore[method-assign]
         self.is_old_etcd = False
         self.obeyed: set[int] = set()
         """By an old etcd: the kind of alarm that began last, unless one has ended since."""

@@ -88,14 +88,14 @@ class Reader:
     """Stands for ``Replicator``: it brings changes, and the primary is never replaced."""
 
     def __init__(self, race: Race, member: Member, replication: Replication) -> None:
-        self._race, self._host = race, member
+        self._race, self._target = race, member
         self._is_over = replication.stopped.is_set
         replication.send(State.changes_applied)
         replication.send(State.verified, replication.state.epoch)
 
     def run(self) -> None:
-        scheduler, term = self._race.scheduler, self._host.term
-        ours, theirs = self._host.machine, self._race.primary.machine.kv
+        scheduler, term = self._race.scheduler, self._target.term
+        ours, theirs = self._target.machine, self._race.primary.machine.kv
         while scheduler.wait(lambda: self._is_over() or ours.kv.revision < theirs.revision):
             if self._is_over() or ours.standby.phase != Phase.FOLLOWING:
                 return
@@ -103,7 +103,7 @@ class Reader:
             session = ReplicationSession(ReplicaPosition(ours.standby, ours.kv.revision), header)
             try:
                 for command in session.take(1, list(theirs.history(session.revision))):
-                    made = Proposals(cast(Any, self._host), term=term)
+                    made = Proposals(cast(Any, self._target), term=term)
                     made.submit(command)
                     made.finish()
             except NotAppliedError:

@@ -28,7 +28,7 @@ from raftkv.replication import poller, promotion, proposals, raftkvd_stop, repli
 from raftkv.replication import standby as supervisor
 from raftkv.replication.disk_space import DiskSpace
 from raftkv.replication.standby import HAND_OVER_S
-from raftkv.server.standby import make_standby
+from tests.kit.one_member import make_standby
 from tests.simulation.promotions.cluster import Cluster, SocketlessSource
 from tests.simulation.promotions.link import Link, Reader
 from tests.simulation.promotions.replicated import Standby
@@ -83,7 +83,7 @@ class Race:
         queues = SimpleNamespace(SimpleQueue=partial(Mailbox, scheduler), Empty=queue.Empty)
 
         def spawn(name: str, run: Any) -> Any:
-            host = run.__self__._host
+            host = run.__self__._target
             task = host.start_thread(name, run)
             self._prospects[task] = partial(host.cluster.may_succeed, task, host.term)
             return SimpleNamespace(is_alive=lambda: not task.is_done)

@@ -18,8 +18,8 @@ from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import read
-from raftkv.server.standby import make_standby
 from raftkv.values import NO_MEMBER, MemberId, Term
+from tests.kit.one_member import make_standby
 from tests.simulation.promotions.cluster import Cluster
 from tests.simulation.promotions.scheduler import Scheduler, Task
 
@@ -49,7 +49,6 @@ class Member(Cluster):
         super().__init__(standby.truth.cluster_id, standby.scheduler.chance)
         self.member_id, self.leader_id, self.term = MemberId(member_id), NO_MEMBER, Term(0)
         self.config = CONFIG
-        self.peers = SimpleNamespace(list_below=lambda _: ())
         self.loop = SimpleNamespace(call_soon_threadsafe=self._run_on_loop)
         self.part = make_standby(cast(Any, self), standby.scheduler.monotonic)
         self.tasks: list[Task] = []

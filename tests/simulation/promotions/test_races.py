@@ -29,7 +29,7 @@ def test_a_planned_promotion_loses_nothing_in_any_order():
 
 def let_a_stopped_poller_end_stops(patch):
     def may_end(made):
-        is_following = made._host.machine.standby.phase == Phase.FOLLOWING
+        is_following = made._target.machine.standby.phase == Phase.FOLLOWING
         return is_following and made.replication.state.stage is not Stage.SWITCHING
 
     patch.setattr(MetadataPoller, "_may_end_stops", may_end)
@@ -56,7 +56,7 @@ def switch_with_the_threads_of_a_former_term(patch):
     switch_over = Standby.switch_over
 
     def in_any_term(part, *given, **named):
-        term, part._term = part._term, part._host.term
+        term, part._term = part._term, part._target.term
         switch_over(part, *given, **named)
         part._term = term
 

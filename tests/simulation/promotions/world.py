@@ -40,18 +40,15 @@ from raftkv.replication import etcd_stop
 from raftkv.replication.disk_space import DiskSpace
 from raftkv.replication.poller import MetadataPoller
 from raftkv.replication.promotion import Promotion
-from raftkv.replication.proposals import (
-    NotAppliedError,
-    list_names,
-)
+from raftkv.replication.proposals import NotAppliedError, list_names
 from raftkv.replication.session import ReplicaPosition, ReplicationSession
 from raftkv.replication.settings import FollowSettings
 from raftkv.replication.source import TIMEOUT_S
 from raftkv.replication.standby import HAND_OVER_S
 from raftkv.replication.state import Stage, State
 from raftkv.replication.tasks import Replication
-from raftkv.server.standby import make_standby
 from raftkv.values import MemberId, Term
+from tests.kit.one_member import make_standby
 from tests.simulation.promotions import scheduler
 from tests.simulation.promotions.cluster import UPGRADES, Cluster, SocketlessSource
 
@@ -70,13 +67,16 @@ class KilledError(BaseException):
     """The process of a standby's leader ended."""
 
 
+class NoQuorumError(BaseException):
+    """A request would never end. It passes through the dispatcher, which catches only ``Exception``."""
+
+
 class StaleMember(Cluster):
     """Of the primary: it has a part of the log, and reaches no quorum."""
 
     def __init__(self, primary: Cluster, chance: random.Random) -> None:
         super().__init__(primary.cluster_id, chance)
         self.member_id = MemberId(7)
-        self.headers = type(self.headers)(self.cluster_id, self.member_id)
         self.is_old_etcd = primary.is_old_etcd
         self._primary = primary
         self._reads_alone = False
@@ -92,16 +92,16 @@ class StaleMember(Cluster):
         self._reads_alone = is_etcd and path.endswith(b"/LeaseLeases")
         try:
             return self.ask(path, request, response)
-        except Unavailable:
+        except NoQuorumError:
             return None
 
     def read(self, waiter: ReadyWaiter) -> None:
         if not self._reads_alone:
-            raise Unavailable("no leader")
+            raise NoQuorumError
         waiter.ready()
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
-        raise Unavailable("no leader")
+        raise NoQuorumError
 
 
 class Task(scheduler.Task):
@@ -130,6 +130,7 @@ class Leader:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self.leader_id = cluster.member_id
+        self.consensus = self
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._cluster, name)

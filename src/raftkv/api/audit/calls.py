@@ -7,11 +7,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from etcdwire.data_classes import changeable
 from etcdwire.errors import ApiError, Code
 from etcdwire.messages import LeaseRevokeRequest
 from etcdwire.protobuf import DecodeError, decode
-from etcdwire.usual_txn import read_usual_txn
-from raftkv.api.access import Caller, when_caught_up
+from etcdwire.usual_txn import UsualTxn, read_usual_txn
+from raftkv.api.access import Caller
 from raftkv.api.audit.lines import (
     LEASE_EXPIRE,
     NO_SENDER,
@@ -21,12 +22,15 @@ from raftkv.api.audit.lines import (
     count_rows,
     has_writes,
 )
-from raftkv.api.calls import BodyWriter, Call, LongCall
-from raftkv.api.host import Host
+from raftkv.api.barrier import ReadBarrier
+from raftkv.api.calls import Batch, BodyWriter, Call, LongCall
+from raftkv.api.logins import Logins
 from raftkv.api.pages.http import Headers, HttpReply, HttpRequest
+from raftkv.api.settings import Limits
 from raftkv.api.v2 import access as v2_access
 from raftkv.api.v2.keys import PREFIX
 from raftkv.lease.lessor import Expired
+from raftkv.replica.state.machine import Machine
 from raftkv.store.v2.tree import EventV2
 
 _TXN: Final = b"/etcdserverpb.KV/Txn"
@@ -57,31 +61,97 @@ ASKED: Final = "asked"
 """The result of a stream: its line is made before anybody knows whether it is allowed."""
 
 
-def sender_of(host: Host, caller: Caller, remote: str) -> Sender:
-    """Who sent a request."""
-    if not caller.token:
-        return Sender(caller.common_name, remote)
-    name = host.logins.user_of(caller.token)
-    if name is None:  # perhaps this member has not applied the login yet
-        return Sender(caller.common_name, remote, lambda: sender_of(host, caller, remote))
-    return Sender(name, remote)
+@changeable
+class Auditor:
+    """Passes finished requests to the sink, if there is one."""
 
+    machine: Machine
+    logins: Logins
+    barrier: ReadBarrier
+    limits: Limits
+    sink: AuditSink | None
 
-def audit(host: Host, call: Call, path: bytes, message: bytes, sender: Sender) -> Call:
-    """The call to serve in place of this one, so that its end is logged."""
-    sink = host.audit
-    if sink is None:
-        return call
-    usual = read_usual_txn(message, host.limits.max_txn_ops) if path == _TXN else None
-    if usual is None and not is_logged(sink, path, message):
-        return call
-    audited = _AuditedCall(path, message, sender, time.time())
-    audited.usual = usual
-    audited.sink = sink
-    audited.call = call
-    if path == _LEASE_REVOKE:
-        audited.deleted = _keys_of(host, message)
-    return audited
+    def find_sender(self, caller: Caller, remote: str) -> Sender:
+        if not caller.token:
+            return Sender(caller.common_name, remote)
+        name = self.logins.user_of(caller.token)
+        if name is None:  # perhaps this member has not applied the login yet
+            return Sender(caller.common_name, remote, lambda: self.find_sender(caller, remote))
+        return Sender(name, remote)
+
+    def wrap_batch(self, path: bytes, batch: Batch, sender: Sender) -> Batch:
+        """Wrap the calls that belong in the log, so that each is logged when it ends."""
+        sink, began_s = self.sink, time.time()
+        assert sink is not None
+        wrapped: list[tuple[Call, bytes, UsualTxn | None]] = []
+        for call, message, txn in batch:
+            usual = (
+                (txn or read_usual_txn(message, self.limits.max_txn_ops)) if path == _TXN else None
+            )
+            if usual is None and not is_logged(sink, path, message):
+                wrapped.append((call, message, None))
+                continue
+            audited = _AuditedCall(path, message, sender, began_s)
+            audited.usual, audited.sink, audited.call = usual, sink, call
+            if path == _LEASE_REVOKE:
+                audited.deleted = self._list_lease_keys(message)
+            wrapped.append((audited, message, usual))
+        return wrapped
+
+    def wrap_stream(
+        self, handle: Callable[[bytes], None], path: bytes, sender: Sender
+    ) -> Callable[[bytes], None]:
+        """Log each message of a streamed call as it comes."""
+        sink = self.sink
+        if sink is None or not is_logged(sink, path):
+            return handle
+
+        def note(request: AuditedRequest) -> None:
+            request.find_user_again()
+            sink.note(request)
+
+        def receive(message: bytes) -> None:
+            request = AuditedRequest(path, message, sender, time.time())
+            request.error = ASKED
+            request.find_user_again()
+            if request.sender.find_again is not None and self.machine.auth.enabled:
+                self.barrier.catch_up(partial(note, request))
+            else:
+                sink.note(request)
+            handle(message)
+
+        return receive
+
+    def _list_lease_keys(self, message: bytes) -> Sequence[bytes]:
+        """Return the keys that a revocation may delete, in case its result stays unknown."""
+        try:
+            lease = self.machine.lessor.leases.get(decode(LeaseRevokeRequest, message).ID)
+        except DecodeError:
+            return ()
+        return tuple(lease.keys) if lease is not None else ()
+
+    def wrap_v2_reply(self, request: HttpRequest, reply: HttpReply) -> HttpReply:
+        """Wrap a reply, so that its request is logged."""
+        sink = self.sink
+        if sink is None or not (sink.reads or request.method not in ("GET", "HEAD")):
+            return reply
+        return _AuditedReply(sink, request, reply)
+
+    def log_expired(self, *results: object) -> None:
+        """Log the leases and v2 keys that these results have expired, and ignore other results."""
+        sink = self.sink
+        if sink is None:
+            return
+        for result in results:
+            if isinstance(result, Expired) and result.lease_ids:
+                text = " ".join(map(str, result.lease_ids)).encode()
+                ended = AuditedRequest(LEASE_EXPIRE, text, NO_SENDER, time.time())
+                ended.deleted = result.keys
+                sink.note(ended)
+            elif isinstance(result, list):
+                for event in (one for one in result if isinstance(one, EventV2)):
+                    path = f"EXPIRE {PREFIX}{event.node.key}".encode("utf-8", "surrogateescape")
+                    sink.note(AuditedRequest(path, b"", NO_SENDER, time.time()))
 
 
 def is_logged(sink: AuditSink, path: bytes, message: bytes = b"") -> bool:
@@ -95,33 +165,8 @@ def is_logged(sink: AuditSink, path: bytes, message: bytes = b"") -> bool:
     return not (path in _READS or path.startswith(_V2_READS))
 
 
-def audit_messages(
-    host: Host, handle: Callable[[bytes], None], path: bytes, sender: Sender
-) -> Callable[[bytes], None]:
-    """Log each message of a streamed call as it comes."""
-    sink = host.audit
-    if sink is None or not is_logged(sink, path):
-        return handle
-
-    def note(request: AuditedRequest) -> None:
-        request.find_user_again()
-        sink.note(request)
-
-    def receive(message: bytes) -> None:
-        request = AuditedRequest(path, message, sender, time.time())
-        request.error = ASKED
-        request.find_user_again()
-        if request.sender.find_again is not None and host.machine.auth.enabled:
-            when_caught_up(host, partial(note, request))
-        else:
-            sink.note(request)
-        handle(message)
-
-    return receive
-
-
 class _AuditedCall(AuditedRequest):
-    """A unary call (``calls.Call``) and what is logged of it: there are many."""
+    """A ``Call`` that is also its own log record, which saves an allocation."""
 
     __slots__ = ("call", "sink")  # set by who makes it: that is cheaper than an __init__
     call: Call
@@ -129,7 +174,6 @@ class _AuditedCall(AuditedRequest):
     identity: Final = None
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
-        """See ``Call``."""
         if isinstance(callback, LongCall):  # not wrapped: the gateway tells it by its type
             if self.path in _READS or self.path == _TXN:  # a change of users is answered anyway
                 callback.on_gone = self._give_up
@@ -146,7 +190,6 @@ class _AuditedCall(AuditedRequest):
             then()
 
     def begin(self, length: int) -> BodyWriter | None:
-        """See ``Call``."""
         body = self.call.begin(length)
         if body is None:  # what repeats a call wraps this one, so it was refused
             self.error = "the answer was too large"
@@ -155,13 +198,11 @@ class _AuditedCall(AuditedRequest):
         return _AuditedBody(self, body)
 
     def ok(self, body: bytes) -> None:
-        """Answer."""
         self.answer, self.error = body, ""
         self.end()
         self.call.ok(body)
 
     def fail(self, error: ApiError) -> None:
-        """Answer with an error."""
         self.error = error.message
         may_be_done = error.code == Code.UNAVAILABLE
         self.deleted = sorted(self.deleted) if may_be_done else ()
@@ -176,7 +217,7 @@ class _AuditedCall(AuditedRequest):
 
 
 class _AuditedBody:
-    """An answer in pieces (``calls.BodyWriter``)."""
+    """A ``BodyWriter`` that logs its call at the end."""
 
     __slots__ = ("_body", "_request", "pending_bytes")
 
@@ -203,12 +244,10 @@ class _AuditedBody:
         self._body.send(piece)
 
     def finish(self) -> None:
-        """All is sent."""
         self._request.end()
         self._body.finish()
 
     def abort(self) -> None:
-        """The rest will never come."""
         self._break_off()
         self._body.abort()
 
@@ -219,25 +258,8 @@ class _AuditedBody:
             self._request.end()
 
 
-def _keys_of(host: Host, message: bytes) -> Sequence[bytes]:
-    """The keys that go with a lease, as far as this member knows: for a call that gets no result."""
-    try:
-        lease = host.machine.lessor.leases.get(decode(LeaseRevokeRequest, message).ID)
-    except DecodeError:
-        return ()
-    return tuple(lease.keys) if lease is not None else ()
-
-
-def audit_reply(host: Host, request: HttpRequest, reply: HttpReply) -> HttpReply:
-    """The answer to give in place of this one, so that a request of the v2 API is logged."""
-    sink = host.audit
-    if sink is None or not (sink.reads or request.method not in ("GET", "HEAD")):
-        return reply
-    return _AuditedReply(sink, request, reply)
-
-
 class _AuditedReply:
-    """The answer to a request of the v2 API (``http.HttpReply``)."""
+    """An ``HttpReply`` that logs its v2 request."""
 
     def __init__(self, sink: AuditSink, request: HttpRequest, reply: HttpReply) -> None:
         self._sink = sink
@@ -252,16 +274,13 @@ class _AuditedReply:
 
     @property
     def is_open(self) -> bool:
-        """See ``HttpReply``."""
         return self._reply.is_open
 
     def respond(self, status: int, headers: Headers, body: bytes) -> None:
-        """Answer, and log it."""
         self._note(status)
         self._reply.respond(status, headers, body)
 
     def start(self, status: int, headers: Headers) -> None:
-        """Begin the answer of a watch, and log it."""
         self._note(status)
         self._reply.start(status, headers)
 
@@ -287,22 +306,3 @@ def _find_user(request: HttpRequest, status: int) -> str:
         user = basic[0]
     # Version 2 takes any bytes for a name.
     return user.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-
-
-def audit_expired(sink: AuditSink | None, *results: object) -> None:
-    """Log what this member's own commands have let expire; results of other kinds are passed over.
-
-    A client or an earlier expiry may have come first: a result has only what it has ended itself.
-    """
-    if sink is None:
-        return
-    for result in results:
-        if isinstance(result, Expired) and result.lease_ids:
-            text = " ".join(map(str, result.lease_ids)).encode()
-            ended = AuditedRequest(LEASE_EXPIRE, text, NO_SENDER, time.time())
-            ended.deleted = result.keys
-            sink.note(ended)
-        elif isinstance(result, list):
-            for event in (one for one in result if isinstance(one, EventV2)):
-                path = f"EXPIRE {PREFIX}{event.node.key}".encode("utf-8", "surrogateescape")
-                sink.note(AuditedRequest(path, b"", NO_SENDER, time.time()))

@@ -31,8 +31,6 @@ _SUCCEEDED: Final = b"\x10\x01"
 """Behind the header of a transaction's answer."""
 _ALARM_ACTIONS: Final = {action.value: action.name.lower() for action in m.AlarmAction}
 Range = tuple[bytes, bytes]
-EndedPut = tuple[bytes, int, "Sender", float, bytes, bytes]
-"""Key, revision, sender, beginning, message and answer of a write of one key."""
 
 
 class Sender:
@@ -57,7 +55,7 @@ class AuditedRequest:
     """One request; what follows ``began_s`` is set when it has ended."""
 
     __slots__ = (
-        "answer", "began_s", "deleted", "ended_s", "error", "message", "path", "revision", "sender",
+        "answer", "began_s", "deleted", "ended_s", "error", "message", "path", "sender",
         "streamed_bytes", "streamed_keys", "usual",
     )  # fmt: skip
 
@@ -69,8 +67,6 @@ class AuditedRequest:
         self.began_s = self.ended_s = began_s
         """Wall clock."""
         self.answer = b""
-        self.revision = 0
-        """Where it is known without the answer."""
         self.error = ""
         self.deleted: Sequence[bytes] = ()
         """Keys that went with a lease, a lock or leadership: no answer tells of them."""
@@ -93,9 +89,6 @@ class AuditSink(Protocol):
 
     def note(self, request: AuditedRequest) -> None:
         """Log one, soon."""
-
-    def note_put(self, put: EndedPut) -> None:
-        """Log a write of one key, which most requests are."""
 
 
 @frozen
@@ -162,15 +155,6 @@ def _duration_text(took_s: float) -> str:
     return f"{took_us // 1000}.{_THOUSANDTHS[took_us % 1000]}"
 
 
-def request_of_put(put: EndedPut, ended_s: float) -> AuditedRequest:
-    """The same as a request of any kind."""
-    _, revision, sender, began_s, message, answer = put
-    request = AuditedRequest(PUT, message, sender, began_s)
-    request.find_user_again()
-    request.ended_s, request.revision, request.answer = ended_s, revision, answer
-    return request
-
-
 def _split_deleted(request: AuditedRequest) -> Iterator[AuditedRequest]:
     """An end of leases as several, with some of the keys each."""
     for start in range(0, len(request.deleted), LISTED_MAX):
@@ -193,58 +177,19 @@ class AuditLines:
         """One line of JSON; empty when the filter leaves the request out."""
         if len(request.deleted) > LISTED_MAX:
             return "".join(map(self.line, _split_deleted(request)))
-        if not self._filter.has_user(request.sender.user):
+        if self._is_filtered and not self._filter.has_user(request.sender.user):
             return ""
         details = self._describe(request)
         if details is None:
             return ""
         path, error = request.path, request.error
-        revision = request.revision
-        if not revision and path[:1] == b"/":
-            revision = self._revision_of(request.answer)
-        if revision:
+        if path[:1] == b"/" and (revision := self._revision_of(request.answer)):
             details = f'{details},"revision":{revision}'
         return (
             f'{{"time":"{_time_text(int(request.ended_s * 1000))}",{request.sender.text},'
             f'"method":{_method_text(path)}{details},'
             f'"result":{encode_basestring(error) if error else _OK},'
             f'"ms":{_duration_text(request.ended_s - request.began_s)}}}\n'
-        )
-
-    def lines_of_puts(self, puts: Iterable[EndedPut], ended_s: float) -> str:
-        """Lines for writes that ended together.
-
-        Most requests are such: they share the parts of a line that are equal.
-        """
-        if self._is_filtered:
-            puts = filter(self._may_be_wanted, puts)
-        made: list[str] = []
-        time_text = _time_text(int(ended_s * 1000))
-        last_sender, last_began_s, head, tail = NO_SENDER, -1.0, "", ""
-        for put in puts:
-            key, revision, sender, began_s, _, _ = put
-            if sender is not last_sender or began_s != last_began_s:
-                if sender.find_again is not None:
-                    made.append(self.line(request_of_put(put, ended_s)))
-                    continue
-                last_sender, last_began_s = sender, began_s
-                head = f'{{"time":"{time_text}",{sender.text},"method":"Put","key":'
-                tail = f',"result":"ok","ms":{_duration_text(ended_s - began_s)}}}\n'
-            try:
-                name = encode_basestring(key.decode())
-            except UnicodeDecodeError:
-                made.append(self.line(request_of_put(put, ended_s)))
-            else:
-                made.append(f'{head}{name},"keys":1,"revision":{revision}{tail}')
-        return "".join(made)
-
-    def _may_be_wanted(self, put: EndedPut) -> bool:
-        """Whether the filter takes it; ``line`` decides about a user who is not known yet."""
-        key, sender, wanted = put[0], put[2], self._filter
-        return (
-            (not wanted.prefixes or key.startswith(wanted.prefixes))
-            and not key.startswith(wanted.excluded_prefixes)
-            and (sender.find_again is not None or wanted.has_user(sender.user))
         )
 
     def _revision_of(self, answer: bytes) -> int:
@@ -259,11 +204,13 @@ class AuditLines:
 
     def _describe(self, request: AuditedRequest) -> str | None:
         """Further fields; None when the filter leaves the request out."""
-        if key := _find_guarded_put(request):
+        if key := _find_only_put(request):
             if self._is_filtered and not self._filter.has_keys([(key, b"")]):
                 return None
-            change = f'{{"method":"Put","key":{encode_basestring(key.decode())}}}'
-            return f',"succeeded":true,"changes":[{change}],"keys":1'
+            name = encode_basestring(key.decode())
+            if request.path == PUT:
+                return f',"key":{name},"keys":1'
+            return f',"succeeded":true,"changes":[{{"method":"Put","key":{name}}}],"keys":1'
         describe = _DESCRIBED.get(request.path)
         if describe is None:
             return ""
@@ -355,12 +302,15 @@ def _txn(request: AuditedRequest) -> Described:
     return [one for _, one, _ in changes] or [one for _, one in wanted], fields
 
 
-def _find_guarded_put(request: AuditedRequest) -> bytes:
-    """The ASCII key of a usual transaction whose guards held and whose only write is a put; else empty.
+def _find_only_put(request: AuditedRequest) -> bytes:
+    """Return the ASCII key of a successful request whose only write is a put; else empty.
 
-    Kubernetes writes like that. Decoding request and answer would cost as much as the write.
+    Most writes are like that. The general description would cost as much as the write.
     """
     answer = request.answer
+    if request.path == PUT and answer:
+        key = decode_put(request.message).key
+        return key if key.isascii() else b""
     if request.usual is not None and answer and answer.startswith(_SUCCEEDED, 2 + answer[1]):
         writes = [(tag, key) for tag, key, _, _ in request.usual[1] if tag != usual_txn.RANGE]
         if len(writes) == 1 and writes[0][0] == usual_txn.PUT and writes[0][1].isascii():

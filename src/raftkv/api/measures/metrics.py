@@ -13,15 +13,39 @@ from etcdwire.data_classes import frozen
 from etcdwire.errors import CODE_NAMES, Code
 from etcdwire.messages import AlarmType
 from etcdwire.release import COMMIT, VERSION
-from raftkv.api.host import Host, list_reached
-from raftkv.api.measures.counters import Histogram
+from raftkv.api.interfaces import (
+    Backend,
+    Consensus,
+    PeerHealth,
+    QuotaUsage,
+    StandbyControl,
+    list_reachable,
+)
+from raftkv.api.measures.counters import Histogram, Metrics
 from raftkv.api.measures.processes import Processes, Usage
-from raftkv.api.v3.watch import WatchStream
+from raftkv.api.settings import Limits
+from raftkv.api.v3.watch import WatchService
 from raftkv.api.versions import API_VERSION
+from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import Phase
 from raftkv.values import NO_MEMBER
 
 CONTENT_TYPE: Final = b"text/plain; version=0.0.4; charset=utf-8"
+
+
+@frozen
+class MetricSources:
+    """What the metrics are read from."""
+
+    metrics: Metrics
+    consensus: Consensus
+    machine: Machine
+    backend: Backend
+    quota: QuotaUsage
+    standby: StandbyControl
+    peers: PeerHealth
+    watch: WatchService
+    limits: Limits
 
 
 @frozen
@@ -31,11 +55,11 @@ class Figure:
     name: str
     kind: str
     text: str
-    value: Callable[[Host], float]
+    value: Callable[[MetricSources], float]
 
 
-def _count_served(host: Host, method: bytes) -> int:
-    return host.metrics.methods[b"/etcdserverpb.KV/" + method].ok
+def _count_served(sources: MetricSources, method: bytes) -> int:
+    return sources.metrics.methods[b"/etcdserverpb.KV/" + method].ok
 
 
 FIGURES: Final = (
@@ -43,25 +67,25 @@ FIGURES: Final = (
         "etcd_server_has_leader",
         "gauge",
         "Whether this member knows a leader: 1 or 0.",
-        lambda h: int(h.leader_id != NO_MEMBER),
+        lambda of: int(of.consensus.leader_id != NO_MEMBER),
     ),
     Figure(
         "etcd_server_is_leader",
         "gauge",
         "Whether this member leads: 1 or 0.",
-        lambda h: int(h.leader_id == h.member_id),
+        lambda of: int(of.consensus.leader_id == of.consensus.member_id),
     ),
     Figure(
         "etcd_server_is_learner",
         "gauge",
         "Whether this member has no vote: 1 or 0.",
-        lambda h: int(h.replica.is_learner),
+        lambda of: int(of.consensus.status.is_learner),
     ),
     Figure(
         "etcd_server_leader_changes_seen_total",
         "counter",
         "Leaders that this member has seen.",
-        lambda h: h.metrics.leader_changes,
+        lambda of: of.metrics.leader_changes,
     ),
     Figure(
         "etcd_server_heartbeat_send_failures_total",
@@ -73,221 +97,221 @@ FIGURES: Final = (
         "etcd_server_proposals_committed_total",
         "gauge",
         "Log index up to which batches of proposals are committed.",
-        lambda h: h.replica.commit_index,
+        lambda of: of.consensus.status.commit_index,
     ),
     Figure(
         "etcd_server_proposals_applied_total",
         "gauge",
         "Log index up to which batches of proposals are applied.",
-        lambda h: h.replica.applied_index,
+        lambda of: of.consensus.status.applied_index,
     ),
     Figure(
         "etcd_server_proposals_pending",
         "gauge",
         "Batches of proposals of this member without a result yet.",
-        lambda h: h.replica.pending_count,
+        lambda of: of.consensus.status.pending_count,
     ),
     Figure(
         "etcd_server_proposals_failed_total",
         "counter",
         "Proposals that ended without a result.",
-        lambda h: h.metrics.proposals_failed,
+        lambda of: of.metrics.proposals_failed,
     ),
     Figure(
         "etcd_server_read_indexes_failed_total",
         "counter",
         "Linearizable reads and questions about leases that ended without an answer.",
-        lambda h: h.metrics.reads_failed,
+        lambda of: of.metrics.reads_failed,
     ),
     Figure(
         "etcd_server_slow_apply_total",
         "counter",
         "Turns of the loop that took longer than --experimental-warning-apply-duration.",
-        lambda h: h.metrics.slow_turns,
+        lambda of: of.metrics.slow_turns,
     ),
     Figure(
         "etcd_server_health_success",
         "counter",
         "Health checks that succeeded.",
-        lambda h: h.metrics.health_success,
+        lambda of: of.metrics.health_success,
     ),
     Figure(
         "etcd_server_health_failures",
         "counter",
         "Health checks that failed.",
-        lambda h: h.metrics.health_failures,
+        lambda of: of.metrics.health_failures,
     ),
     Figure(
         "etcd_server_quota_backend_bytes",
         "gauge",
         "Bytes in use at which writes are refused.",
-        lambda h: h.limits.quota_bytes,
+        lambda of: of.limits.quota_bytes,
     ),
     Figure(
         "etcd_mvcc_db_total_size_in_bytes",
         "gauge",
         "Size of the backend's file.",
-        lambda h: h.size_bytes(),
+        lambda of: of.backend.size_bytes(),
     ),
     Figure(
         "etcd_mvcc_db_total_size_in_use_in_bytes",
         "gauge",
         "Bytes of it in use.",
-        lambda h: h.used_bytes(),
+        lambda of: of.backend.used_bytes(),
     ),
     Figure(
         "raftkv_live_data_bytes",
         "gauge",
         "About how many bytes a compaction of all history would leave in use.",
-        lambda h: h.live_bytes(),
+        lambda of: of.quota.live_bytes,
     ),
     Figure(
         "raftkv_history_shortened",
         "gauge",
         "Whether early compaction has made history shorter than configured: 1 or 0.",
-        lambda h: int(h.is_history_shortened),
+        lambda of: int(of.quota.is_history_shortened),
     ),
     Figure(
         "etcd_mvcc_put_total",
         "counter",
         "Keys written, here or by another member's clients.",
-        lambda h: h.metrics.puts + h.machine.count_unflushed(deletions=False),
+        lambda of: of.metrics.puts + of.machine.count_unflushed(deletions=False),
     ),
     Figure(
         "etcd_mvcc_delete_total",
         "counter",
         "Keys deleted, here or by another member's clients.",
-        lambda h: h.metrics.deletes + h.machine.count_unflushed(deletions=True),
+        lambda of: of.metrics.deletes + of.machine.count_unflushed(deletions=True),
     ),
     Figure(
         "etcd_mvcc_range_total",
         "counter",
         "Range requests that this member has served.",
-        lambda h: _count_served(h, b"Range") + _count_served(h, b"RangeStream"),
+        lambda of: _count_served(of, b"Range") + _count_served(of, b"RangeStream"),
     ),
     Figure(
         "etcd_mvcc_txn_total",
         "counter",
         "Transactions that this member has served.",
-        lambda h: _count_served(h, b"Txn"),
+        lambda of: _count_served(of, b"Txn"),
     ),
     Figure(
         "etcd_disk_wal_write_bytes_total",
         "gauge",
         "Bytes written to the log.",
-        lambda h: h.metrics.count_log_bytes(),
+        lambda of: of.metrics.count_log_bytes(),
     ),
     Figure(
         "etcd_debugging_mvcc_keys_total",
         "gauge",
         "Keys that exist.",
-        lambda h: h.machine.kv.index.live_count,
+        lambda of: of.machine.kv.index.live_count,
     ),
     Figure(
         "etcd_debugging_mvcc_current_revision",
         "gauge",
         "Revision of the store.",
-        lambda h: h.machine.kv.revision,
+        lambda of: of.machine.kv.revision,
     ),
     Figure(
         "etcd_debugging_mvcc_compact_revision",
         "gauge",
         "Revision up to which history was compacted.",
-        lambda h: h.machine.kv.compact_revision,
+        lambda of: of.machine.kv.compact_revision,
     ),
     Figure(
         "etcd_debugging_mvcc_watcher_total",
         "gauge",
         "Watchers of v3.",
-        lambda h: h.machine.hub.watchers_count,
+        lambda of: of.machine.hub.watchers_count,
     ),
     Figure(
         "etcd_debugging_mvcc_pending_events_total",
         "gauge",
         "Events that slow watchers have yet to get.",
-        lambda h: sum(s.pending_count for s in h.watch_streams if isinstance(s, WatchStream)),
+        lambda of: sum(stream.pending_count for stream in of.watch.streams),
     ),
     Figure(
         "etcd_debugging_mvcc_db_compaction_keys_total",
         "counter",
         "Rows that compactions have deleted.",
-        lambda h: h.metrics.compacted,
+        lambda of: of.metrics.compacted,
     ),
     Figure(
         "etcd_debugging_store_expires_total",
         "counter",
         "Keys of v2 whose time was over.",
-        lambda h: h.machine.counts_v2.get(("expire", True), 0),
+        lambda of: of.machine.counts_v2.get(("expire", True), 0),
     ),
     Figure(
         "etcd_debugging_store_watchers",
         "gauge",
         "Watchers of v2.",
-        lambda h: h.machine.history_v2.waiters_count,
+        lambda of: of.machine.history_v2.waiters_count,
     ),
     Figure(
         "etcd_network_client_grpc_received_bytes_total",
         "counter",
         "Bytes of v3 requests, over gRPC and JSON, counted as protobuf.",
-        lambda h: sum(method.received_bytes for method in h.metrics.methods.values()),
+        lambda of: sum(method.received_bytes for method in of.metrics.methods.values()),
     ),
     Figure(
         "etcd_network_client_grpc_sent_bytes_total",
         "counter",
         "Bytes of v3 responses, over gRPC and JSON, counted as protobuf.",
-        lambda h: sum(method.sent_bytes for method in h.metrics.methods.values()),
+        lambda of: sum(method.sent_bytes for method in of.metrics.methods.values()),
     ),
     Figure(
         "raftkv_stderr_dropped_lines_total",
         "counter",
         "Log lines dropped because standard error was not read, including the workers'.",
-        lambda h: h.metrics.count_dropped_lines(),
+        lambda of: of.metrics.count_dropped_lines(),
     ),
     Figure(
         "raftkv_log_start_index",
         "gauge",
         "The last entry that the log no longer holds: who lacks it is sent a snapshot.",
-        lambda h: h.replica.log_start,
+        lambda of: of.consensus.status.log_start,
     ),
     Figure(
         "raftkv_loop_longest_turn_seconds",
         "gauge",
         "The longest turn of the loop since this was last read.",
-        lambda h: h.metrics.longest_turn_s,
+        lambda of: of.metrics.longest_turn_s,
     ),
     Figure(
         "raftkv_loop_longest_lag_seconds",
         "gauge",
         "By how much a timer came too late at most, since this was last read.",
-        lambda h: h.metrics.longest_lag_s,
+        lambda of: of.metrics.longest_lag_s,
     ),
     Figure(
         "raftkv_log_longest_sync_seconds",
         "gauge",
         "The longest sync of the log since this was last read.",
-        lambda h: h.metrics.log_sync.longest,
+        lambda of: of.metrics.log_sync.longest,
     ),
     Figure(
         "raftkv_backend_longest_commit_seconds",
         "gauge",
         "The longest commit of the backend since this was last read.",
-        lambda h: h.metrics.backend_commit.longest,
+        lambda of: of.metrics.backend_commit.longest,
     ),
 )
 
 
-def render(host: Host) -> bytes:
+def render(sources: MetricSources) -> bytes:
     """All metrics now."""
-    metrics = host.metrics
+    metrics = sources.metrics
     lines: list[str] = []
     for figure in FIGURES:
         lines += _head(figure.name, figure.kind, figure.text)
-        lines.append(f"{figure.name} {_text(figure.value(host))}")
+        lines.append(f"{figure.name} {_text(figure.value(sources))}")
     metrics.longest_turn_s = 0.0
     metrics.longest_lag_s = 0.0
     metrics.log_sync.longest = metrics.backend_commit.longest = 0.0
-    lines += _labelled(host)
-    lines += _standby(host)
+    lines += _labelled(sources)
+    lines += _standby(sources)
     lines += _histogram(
         "etcd_disk_wal_fsync_duration_seconds", "Syncs of the log.", [("", metrics.log_sync)]
     )
@@ -296,10 +320,10 @@ def render(host: Host) -> bytes:
         "Commits of the backend.",
         [("", metrics.backend_commit)],
     )
-    lines += _reach(host)
-    lines += _alarms(host)
-    lines += _peers(host)
-    lines += _methods(host)
+    lines += _reach(sources)
+    lines += _alarms(sources)
+    lines += _peers(sources)
+    lines += _methods(sources)
     lines += _process(metrics.processes.measure())
     return ("\n".join(lines) + "\n").encode()
 
@@ -317,9 +341,9 @@ def _head(name: str, kind: str, text: str) -> list[str]:
     return [f"# HELP {name} {text}", f"# TYPE {name} {kind}"]
 
 
-def _labelled(host: Host) -> Iterator[str]:
+def _labelled(sources: MetricSources) -> Iterator[str]:
     yield from _head("etcd_server_id", "gauge", "This member's id, as a label.")
-    yield f'etcd_server_id{{server_id="{host.member_id:x}"}} 1'
+    yield f'etcd_server_id{{server_id="{sources.consensus.member_id:x}"}} 1'
     yield from _head("etcd_server_version", "gauge", "The API level served, as a label.")
     yield f'etcd_server_version{{server_version="{API_VERSION}"}} 1'
     yield from _head("raftkv_build_info", "gauge", "The engine's version and commit, as labels.")
@@ -330,19 +354,19 @@ def _labelled(host: Host) -> Iterator[str]:
     yield from _head(
         "raftkv_cluster_level", "gauge", "What all members understand (raftkv's own)."
     )
-    yield f"raftkv_cluster_level {host.membership.level}"
+    yield f"raftkv_cluster_level {sources.consensus.membership.level}"
 
 
-def _standby(host: Host) -> Iterator[str]:
+def _standby(sources: MetricSources) -> Iterator[str]:
     """How far a standby is, from the member that reads its primary."""
-    state = host.standby
+    state = sources.standby.state
     name = "raftkv_standby"
     yield from _head(name, "gauge", "Whether this cluster follows another one: 1 or 0.")
     yield f"{name} {int(state.phase in (Phase.COPYING, Phase.FOLLOWING))}"
-    progress = host.following_progress()
+    progress = sources.standby.report()
     if progress is None:
         return
-    behind = max(progress.source_revision - host.machine.kv.revision, 0)
+    behind = max(progress.source_revision - sources.machine.kv.revision, 0)
     yield from _head(f"{name}_behind_revisions", "gauge", "Revisions behind the primary.")
     yield f"{name}_behind_revisions {behind}"
     yield from _head(f"{name}_behind_seconds", "gauge", "Seconds behind the primary.")
@@ -366,35 +390,37 @@ def _histogram(name: str, text: str, rows: list[tuple[str, Histogram]]) -> Itera
         yield f"{name}_count{plain} {reached}"
 
 
-def _reach(host: Host) -> Iterator[str]:
+def _reach(sources: MetricSources) -> Iterator[str]:
     """Who belongs to the cluster, itself included as in etcd, and whom this member reaches."""
-    members = sorted(host.membership.members)
-    local = f'Local="{host.member_id:x}"'
+    members = sorted(sources.consensus.membership.members)
+    local = f'Local="{sources.consensus.member_id:x}"'
     yield from _head("etcd_network_known_peers", "gauge", "Members of the cluster: 1.")
     for peer in members:
         yield f'etcd_network_known_peers{{{local},Remote="{peer:x}"}} 1'
-    reached = list_reached(host)
+    reached = list_reachable(sources.consensus, sources.peers)
     text = "Whether this member reaches another one: 1 or 0."
     yield from _head("etcd_network_active_peers", "gauge", text)
     for peer in members:
-        if peer != host.member_id:
+        if peer != sources.consensus.member_id:
             value = int(peer in reached)
             yield f'etcd_network_active_peers{{{local},Remote="{peer:x}"}} {value}'
 
 
-def _alarms(host: Host) -> Iterator[str]:
+def _alarms(sources: MetricSources) -> Iterator[str]:
     name = "etcd_debugging_server_alarms"
     yield from _head(name, "gauge", "Alarms that are raised, of every member: 1 or 0.")
-    active = host.machine.alarms.active  # one stops writes even if its ID is no member's
-    for member in sorted({*host.membership.members, *(member for member, _ in active)}):
+    active = sources.machine.alarms.active  # one stops writes even if its ID is no member's
+    for member in sorted(
+        {*sources.consensus.membership.members, *(member for member, _ in active)}
+    ):
         for kind in (AlarmType.CORRUPT, AlarmType.NOSPACE):
             value = int((member, kind) in active)
             yield f'{name}{{alarm_type="{kind.name}",server_id="{member:x}"}} {value}'
 
 
-def _peers(host: Host) -> Iterator[str]:
-    members = host.membership.members
-    peers = [(f"{i:x}", p) for i, p in sorted(host.metrics.peers.items()) if i in members]
+def _peers(sources: MetricSources) -> Iterator[str]:
+    members = sources.consensus.membership.members
+    peers = [(f"{i:x}", p) for i, p in sorted(sources.metrics.peers.items()) if i in members]
     trips = [(f'To="{name}",', peer.round_trip + peer.probes) for name, peer in peers]
     yield from _histogram(
         "etcd_network_peer_round_trip_time_seconds",
@@ -413,8 +439,8 @@ def _peers(host: Host) -> Iterator[str]:
             yield f'etcd_network_peer_{name}_total{{{label}="{peer_name}"}} {count}'
 
 
-def _methods(host: Host) -> Iterator[str]:
-    methods = sorted(host.metrics.methods.values(), key=lambda m: (m.service, m.method))
+def _methods(sources: MetricSources) -> Iterator[str]:
+    methods = sorted(sources.metrics.methods.values(), key=lambda m: (m.service, m.method))
     labels = {
         m: f'grpc_method="{m.method}",grpc_service="{m.service}",grpc_type="{m.kind}"'
         for m in methods

@@ -6,18 +6,21 @@ import json
 from functools import partial
 from typing import Any, Final
 
+from etcdwire.data_classes import changeable
 from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.json_v3 import JsonError, read_document
 from raftkv.api.admission import Write
-from raftkv.api.calls import check_write
-from raftkv.api.host import Host
+from raftkv.api.interfaces import Consensus
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
-from raftkv.api.v2.access import admit, deny, propose_checked, read_barrier
+from raftkv.api.proposer import Proposer
+from raftkv.api.scheduler import Scheduler
+from raftkv.api.v2.access import V2Access
 from raftkv.api.waiters import OnReady, OnResult
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.v2_state import ROOT, V2Auth, V2AuthError, V2AuthOp, is_empty, kv_of
 from raftkv.replica.codecs.commands import encode_v2_auth
 from raftkv.replica.effects import Rejected
+from raftkv.replica.state.machine import Machine
 
 PREFIX: Final = "/v2/auth/"
 _ERRORS: Final = 400
@@ -42,64 +45,110 @@ def is_auth_path(path: str) -> bool:
     return path == f"{PREFIX}enable" or family in ("users", "roles")
 
 
-def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
-    """Serve one request; whether its sender may was decided before (``v2_access``)."""
-    family, _, name = request.path[len(PREFIX) :].partition("/")
-    name = name.strip("/")
-    allowed = ("GET", "PUT", "DELETE") if family == "enable" or name else ("GET",)
-    if "/" in name:
-        reply.respond(400, (JSON,), b'{"message":"Invalid path"}')
-    elif request.method not in allowed:
-        method_not_allowed(reply, ",".join(allowed))
-    elif request.method == "GET":
-        waiter = OnReady(partial(_get, host, reply, family, name), partial(_reject, host, reply))
-        read_barrier(host, request, reply, handle, waiter)
-    elif family == "enable":
-        op = V2AuthOp.ENABLE if request.method == "PUT" else V2AuthOp.DISABLE
-        _propose(host, request, reply, op, {})
-    elif request.method == "DELETE":
-        op = V2AuthOp.DELETE_USER if family == "users" else V2AuthOp.DELETE_ROLE
-        _propose(host, request, reply, op, {"user": name, "role": name})
-    else:
-        _put(host, request, reply, family, name)
+@changeable
+class V2AuthService:
+    """Serves v2's users and roles to senders that ``V2Access`` has admitted."""
 
+    consensus: Consensus
+    machine: Machine
+    access: V2Access
+    proposer: Proposer
+    scheduler: Scheduler
+    bcrypt_cost: int
 
-def _put(host: Host, request: HttpRequest, reply: HttpReply, family: str, name: str) -> None:
-    body = _read(family, request.body)
-    if body is None:
-        _respond(host, reply, 400, {"message": "Invalid JSON in request body."})
-        return
-    field, title = ("user", "User") if family == "users" else ("role", "Role")
-    if body.get(field) != name:
-        text = f"{title} JSON name does not match the name in the URL"
-        _respond(host, reply, 400, {"message": text})
-        return
-    if family == "roles":
-        changes = not is_empty(body.get("grant")) or not is_empty(body.get("revoke"))
-        if changes and not is_empty(body.get("permissions")):
-            text = "Role JSON contains both permissions and grant/revoke"
-            _respond(host, reply, 400, {"message": text})
+    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
+        family, _, name = request.path[len(PREFIX) :].partition("/")
+        name = name.strip("/")
+        allowed = ("GET", "PUT", "DELETE") if family == "enable" or name else ("GET",)
+        if "/" in name:
+            reply.respond(400, (JSON,), b'{"message":"Invalid path"}')
+        elif request.method not in allowed:
+            method_not_allowed(reply, ",".join(allowed))
+        elif request.method == "GET":
+            waiter = OnReady(partial(self._get, reply, family, name), partial(self._reject, reply))
+            self.access.read_barrier(request, reply, self.handle, waiter)
+        elif family == "enable":
+            op = V2AuthOp.ENABLE if request.method == "PUT" else V2AuthOp.DISABLE
+            self._propose(request, reply, op, {})
+        elif request.method == "DELETE":
+            op = V2AuthOp.DELETE_USER if family == "users" else V2AuthOp.DELETE_ROLE
+            self._propose(request, reply, op, {"user": name, "role": name})
+        else:
+            self._put(request, reply, family, name)
+
+    def _put(self, request: HttpRequest, reply: HttpReply, family: str, name: str) -> None:
+        body = _read(family, request.body)
+        if body is None:
+            self._respond(reply, 400, {"message": "Invalid JSON in request body."})
             return
-        _propose(host, request, reply, V2AuthOp.PUT_ROLE, body)
-        return
-    if body.get("roles") and (body.get("grant") or body.get("revoke")):
-        text = "User JSON contains both roles and grant/revoke"
-        _respond(host, reply, 400, {"message": text})
-        return
-    password = body.get("password")
-    if not password:
-        _propose(host, request, reply, V2AuthOp.PUT_USER, body)
-        return
-    cost = host.bcrypt_cost
+        field, title = ("user", "User") if family == "users" else ("role", "Role")
+        if body.get(field) != name:
+            text = f"{title} JSON name does not match the name in the URL"
+            self._respond(reply, 400, {"message": text})
+            return
+        if family == "roles":
+            changes = not is_empty(body.get("grant")) or not is_empty(body.get("revoke"))
+            if changes and not is_empty(body.get("permissions")):
+                text = "Role JSON contains both permissions and grant/revoke"
+                self._respond(reply, 400, {"message": text})
+                return
+            self._propose(request, reply, V2AuthOp.PUT_ROLE, body)
+            return
+        if body.get("roles") and (body.get("grant") or body.get("revoke")):
+            text = "User JSON contains both roles and grant/revoke"
+            self._respond(reply, 400, {"message": text})
+            return
+        password = body.get("password")
+        if not password:
+            self._propose(request, reply, V2AuthOp.PUT_USER, body)
+            return
+        cost = self.bcrypt_cost
 
-    def go_on(hashed: str) -> None:
-        body["password"] = hashed
-        _propose(host, request, reply, V2AuthOp.PUT_USER, body)
+        def propose(hashed: str) -> None:
+            body["password"] = hashed
+            self._propose(request, reply, V2AuthOp.PUT_USER, body)
 
-    try:
-        host.run_in_background(lambda: hash_password(password, cost), go_on)
-    except ApiError as error:
-        _respond(host, reply, 503, {"message": error.message})
+        try:
+            self.scheduler.password_thread.submit(lambda: hash_password(password, cost), propose)
+        except ApiError as error:
+            self._respond(reply, 503, {"message": error.message})
+
+    def _propose(
+        self, request: HttpRequest, reply: HttpReply, op: V2AuthOp, body: dict[str, Any]
+    ) -> None:
+        try:
+            self.proposer.check_write(Write.OTHER)
+        except ApiError as error:
+            self._respond(reply, 409, {"message": error.message})
+            return
+        data = json.dumps(body, separators=(",", ":"), sort_keys=True).encode()
+        waiter = OnResult(partial(self._applied, request, reply), partial(self._reject, reply))
+        self.access.propose_checked(request, encode_v2_auth(op, data), waiter)
+
+    def _respond(self, reply: HttpReply, status: int, document: Any) -> None:
+        body = b"" if document is None else json.dumps(document, separators=(",", ":")).encode()
+        if body and status < _ERRORS:
+            body += b"\n"
+        reply.respond(
+            status, (JSON, (b"X-Etcd-Cluster-Id", b"%x" % self.consensus.cluster_id)), body
+        )
+
+    def _reject(self, reply: HttpReply, rejection: Rejected) -> None:
+        self._respond(reply, 503, {"message": f"etcdserver: {rejection.reason.value}"})
+
+    def _applied(self, request: HttpRequest, reply: HttpReply, result: object) -> None:
+        if isinstance(result, V2AuthError):
+            self._respond(reply, result.status, {"message": result.message})
+        elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
+            self.access.admit(request, reply, lambda: self.handle(request, reply))
+        elif isinstance(result, ApiError):
+            self.access.deny(reply)
+        else:
+            assert isinstance(result, tuple)
+            self._respond(reply, *result)
+
+    def _get(self, reply: HttpReply, family: str, name: str) -> None:
+        self._respond(reply, *_describe(self.machine.v2_auth, family, name))
 
 
 def _read(family: str, data: bytes) -> dict[str, Any] | None:
@@ -132,46 +181,6 @@ def _read(family: str, data: bytes) -> dict[str, Any] | None:
             if not isinstance(each, list) or not all(isinstance(item, str) for item in each):
                 return None
     return found
-
-
-def _propose(
-    host: Host, request: HttpRequest, reply: HttpReply, op: V2AuthOp, body: dict[str, Any]
-) -> None:
-    try:
-        check_write(host, Write.OTHER)
-    except ApiError as error:
-        _respond(host, reply, 409, {"message": error.message})
-        return
-    data = json.dumps(body, separators=(",", ":"), sort_keys=True).encode()
-    waiter = OnResult(partial(_applied, host, request, reply), partial(_reject, host, reply))
-    propose_checked(host, request, encode_v2_auth(op, data), waiter)
-
-
-def _respond(host: Host, reply: HttpReply, status: int, document: Any) -> None:
-    body = b"" if document is None else json.dumps(document, separators=(",", ":")).encode()
-    if body and status < _ERRORS:
-        body += b"\n"
-    reply.respond(status, (JSON, (b"X-Etcd-Cluster-Id", b"%x" % host.cluster_id)), body)
-
-
-def _reject(host: Host, reply: HttpReply, rejection: Rejected) -> None:
-    _respond(host, reply, 503, {"message": f"etcdserver: {rejection.reason.value}"})
-
-
-def _applied(host: Host, request: HttpRequest, reply: HttpReply, result: object) -> None:
-    if isinstance(result, V2AuthError):
-        _respond(host, reply, result.status, {"message": result.message})
-    elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
-        admit(host, request, reply, lambda: handle(host, request, reply))
-    elif isinstance(result, ApiError):
-        deny(host, reply)
-    else:
-        assert isinstance(result, tuple)
-        _respond(host, reply, *result)
-
-
-def _get(host: Host, reply: HttpReply, family: str, name: str) -> None:
-    _respond(host, reply, *_describe(host.machine.v2_auth, family, name))
 
 
 def _describe(state: V2Auth, family: str, name: str) -> tuple[int, Any]:

@@ -6,21 +6,25 @@ Validation order and texts are etcd 3.4's, tried against it: the first thing wro
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import field
 from functools import partial
 from typing import Final
 
+from etcdwire.data_classes import changeable
 from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.forms import FormError, parse_form
 from etcdwire.texts.json_v2 import encode_error
 from raftkv.api.admission import NORMAL, Verdict, Write, judge
-from raftkv.api.calls import UNREAD_BYTES_MAX
-from raftkv.api.host import Host
+from raftkv.api.calls import UNREAD_BYTES_MAX, Subscriber
+from raftkv.api.interfaces import Admission, Consensus
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
 from raftkv.api.v2 import access as v2_access
+from raftkv.api.v2.access import V2Access
 from raftkv.api.waiters import OnReady
 from raftkv.auth.v2_state import GUEST
 from raftkv.replica.codecs.commands import CommandV2, MethodV2, encode_set, encode_v2
 from raftkv.replica.effects import Rejected, Rejection
+from raftkv.replica.state.machine import Machine
 from raftkv.store.v2 import errors as e
 from raftkv.store.v2.errors import V2Error
 from raftkv.store.v2.tree import EventV2
@@ -62,49 +66,200 @@ class Parameters:
         self.path = path
 
 
-def handle(host: Host, request: HttpRequest, reply: HttpReply, *, read_in: int = -1) -> None:
-    """Serve one request under ``/v2/keys``; ``read_in``: the term in which it asked for the time."""
-    if (
-        request.method == "GET"
-        and not (request.query or request.body)
-        and request.v2_revision is None
-    ):
-        _answer_get(host, reply, Parameters(_clean(request.path)))
-        return
-    usual = _read_set(request)
-    if usual is not None and host.mode is NORMAL:
-        host.propose(
-            encode_set(*usual, host.now_ms), _WriteWaiter(host, reply, request, no_value=False)
+@changeable
+class V2KeysService:
+    """Serves v2's keys, and owns the open waits."""
+
+    consensus: Consensus
+    machine: Machine
+    access: V2Access
+    admission: Admission
+    now_ms: Callable[[], int]
+    waits: set[Subscriber] = field(default_factory=set)
+
+    def handle(self, request: HttpRequest, reply: HttpReply, *, read_in: int = -1) -> None:
+        """Serve one request under ``/v2/keys``; ``read_in``: the term in which it asked for the time."""
+        if (
+            request.method == "GET"
+            and not (request.query or request.body)
+            and request.v2_revision is None
+        ):
+            self._respond_get(reply, Parameters(_clean(request.path)))
+            return
+        usual = _read_set(request)
+        if usual is not None and self.admission.mode is NORMAL:
+            self.consensus.propose(
+                encode_set(*usual, self.now_ms()),
+                _WriteWaiter(self, reply, request, no_value=False),
+            )
+            return
+        if request.method not in ("HEAD", "GET", "PUT", "POST", "DELETE"):
+            method_not_allowed(reply, "HEAD,GET,PUT,POST,DELETE")
+            return
+        try:
+            parameters = parse(request)
+        except V2Error as error:
+            self.respond_error(reply, error, 0)
+            return
+        if not self.is_permitted(request, parameters):
+            self.access.refuse(request, reply, partial(self.handle, request, reply))
+            return
+        if request.method in ("GET", "HEAD"):
+            self._get(request, reply, parameters)
+            return
+        if (
+            request.method != "DELETE"
+            and judge(self.admission.mode, Write.GROWS) is Verdict.REFUSE
+        ):
+            full = V2Error(e.RAFT_INTERNAL, self.admission.explain_mode().message)
+            self.respond_error(reply, full, self.machine.tree.index)
+            return
+        if parameters.ttl_s is not None and read_in != self.consensus.term:
+            # It ends by the leader's clock, whose time comes ahead of a read's answer. Nothing here
+            # tells that a machine was paused with its clocks, or that another member leads since.
+            # The times of a former leader are ignored, so its answer does not count.
+            proceed = partial(self.handle, request, reply, read_in=self.consensus.term)
+            self._after_barrier(request, reply, proceed)
+            return
+        command = encode_v2(self._to_command(request.method, parameters))
+        waiter = _WriteWaiter(self, reply, request, no_value=parameters.no_value)
+        self.access.propose_checked(request, command, waiter)
+
+    def is_permitted(self, request: HttpRequest, p: Parameters) -> bool:
+        """Check the sender's v2 roles against the path as it was sent, as etcd does."""
+        path, writes = request.path[len(PREFIX) :], request.method not in ("GET", "HEAD")
+        return self.access.may_use(request, path, writes=writes, recursive=p.recursive)
+
+    def _to_command(self, method: str, p: Parameters) -> CommandV2:
+        now_ms = self.now_ms()
+        expires_ms = 0 if p.ttl_s is None else now_ms + p.ttl_s * 1000  # none at all: for ever
+        if expires_ms > LAST_EXPIRY_MS:
+            expires_ms = 0
+        if method == "POST":
+            kind = MethodV2.CREATE_UNIQUE
+        elif method == "DELETE":
+            compares = p.previous_index > 0 or p.previous_value != ""
+            kind = MethodV2.COMPARE_AND_DELETE if compares else MethodV2.DELETE
+        elif p.previous_exists is False:
+            kind = MethodV2.CREATE
+        elif p.previous_index > 0 or p.previous_value:
+            kind = MethodV2.COMPARE_AND_SWAP
+        elif p.previous_exists:
+            kind = MethodV2.UPDATE
+        else:
+            kind = MethodV2.SET
+        return CommandV2(
+            kind,
+            p.path,
+            p.value,
+            p.previous_value,
+            p.previous_index,
+            expires_ms,
+            now_ms,
+            p.is_dir,
+            p.recursive,
+            p.refresh,
         )
-        return
-    if request.method not in ("HEAD", "GET", "PUT", "POST", "DELETE"):
-        method_not_allowed(reply, "HEAD,GET,PUT,POST,DELETE")
-        return
-    try:
-        parameters = parse(request)
-    except V2Error as error:
-        _respond_error(host, reply, error, 0)
-        return
-    if not _may(host, request, parameters):
-        v2_access.refuse(host, request, reply, partial(handle, host, request, reply))
-        return
-    if request.method in ("GET", "HEAD"):
-        _get(host, request, reply, parameters)
-        return
-    if request.method != "DELETE" and judge(host.mode, Write.GROWS) is Verdict.REFUSE:
-        full = V2Error(e.RAFT_INTERNAL, host.explain_mode().message)
-        _respond_error(host, reply, full, host.machine.tree.index)
-        return
-    if parameters.ttl_s is not None and read_in != host.term:
-        # It ends by the leader's clock, whose time comes ahead of a read's answer. Nothing here
-        # tells that a machine was paused with its clocks, or that another member leads since.
-        # The times of a former leader are ignored, so its answer does not count.
-        go_on = partial(handle, host, request, reply, read_in=host.term)
-        _when_current(host, request, reply, go_on)
-        return
-    command = encode_v2(_to_command(host, request.method, parameters))
-    waiter = _WriteWaiter(host, reply, request, no_value=parameters.no_value)
-    v2_access.propose_checked(host, request, command, waiter)
+
+    def _get(self, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
+        if p.quorum:  # as in etcd it beats "wait": the answer is what there is
+            self._after_barrier(request, reply, partial(self._respond_get, reply, p))
+        elif not p.wait:
+            self._respond_get(reply, p)
+        elif reply.is_open:  # else the client left while its login was checked
+            self._wait(request, reply, p)
+
+    def _respond_get(self, reply: HttpReply, p: Parameters) -> None:
+        tree = self.machine.tree
+        try:
+            text = tree.show(p.path)
+            if text is not None:
+                self.machine.count_v2("gets", is_success=True)
+                reply.respond(
+                    200, self._headers(tree.index), b'{"action":"get","node":%b}\n' % text
+                )
+                return
+            event = tree.get(p.path, self.now_ms(), recursive=p.recursive, is_sorted=p.is_sorted)
+        except V2Error as error:
+            self.machine.count_v2("gets", is_success=False)
+            self.respond_error(reply, error, tree.index)
+            return
+        self.machine.count_v2("gets", is_success=True)
+        self.respond_event(reply, event)
+
+    def _wait(self, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
+        history, tree = self.machine.history_v2, self.machine.tree
+        opened_at = tree.index
+        head = self._headers(opened_at)
+        waiter = EventWaiter(None, p.path, p.recursive, p.stream, p.wait_index)
+        waiter.call = call = _WaitCall(self, request, reply, p)
+        try:
+            found = (
+                history.find(p.path, p.wait_index, tree.index, recursive=p.recursive)
+                if p.wait_index
+                else None
+            )
+        except V2Error as error:
+            self.respond_error(reply, error, opened_at)
+            return
+        reply.start(200, head)
+        self.waits.add(call)
+
+        def closed() -> None:
+            self.waits.discard(call)
+            history.remove(waiter)
+
+        reply.on_close(closed)
+        while found is not None:
+            call.deliver(found)
+            if not reply.is_open:
+                return
+            found = history.find(p.path, found.store_index + 1, tree.index, recursive=p.recursive)
+        history.add(waiter)
+
+    def _after_barrier(
+        self, request: HttpRequest, reply: HttpReply, proceed: Callable[[], None]
+    ) -> None:
+        waiter = OnReady(proceed, partial(self.respond_rejection, reply))
+        self.access.read_barrier(request, reply, self.handle, waiter)
+
+    def _headers(self, index: int) -> tuple[tuple[bytes, bytes], ...]:
+        return (
+            JSON,
+            (b"X-Etcd-Cluster-Id", b"%x" % self.consensus.cluster_id),
+            (b"X-Etcd-Index", b"%d" % index),
+            (b"X-Raft-Index", b"%d" % self.consensus.status.applied_index),
+            (b"X-Raft-Term", b"%d" % self.consensus.term),
+        )
+
+    def respond_event(self, reply: HttpReply, event: EventV2, *, no_value: bool = False) -> None:
+        if no_value and event.action in _WITHOUT_VALUE:
+            body = b'{"action":"%s"}\n' % event.action.encode()
+        else:
+            texts = self.machine.tree.texts
+            body = texts.encode_event(event.action, event.node, event.previous)
+        headers = self._headers(event.store_index)
+        reply.respond(201 if event.is_created else 200, headers, body)
+
+    def respond_error(self, reply: HttpReply, error: V2Error, index: int) -> None:
+        reply.respond(
+            e.HTTP_STATUS.get(error.number, 400),
+            (
+                JSON,
+                (b"X-Etcd-Cluster-Id", b"%x" % self.consensus.cluster_id),
+                (b"X-Etcd-Index", b"%d" % index),
+            ),
+            encode_error(error.number, e.MESSAGES[error.number], error.cause, index),
+        )
+
+    def respond_rejection(self, reply: HttpReply, rejection: Rejected) -> None:
+        number = e.LEADER_ELECT if rejection.reason is Rejection.NO_LEADER else e.RAFT_INTERNAL
+        cause = (
+            "etcdserver: no leader"
+            if rejection.reason is Rejection.NO_LEADER
+            else f"etcdserver: {rejection.reason.value}"
+        )
+        self.respond_error(reply, V2Error(number, cause), self.machine.tree.index)
 
 
 def _read_set(request: HttpRequest) -> tuple[bytes, bytes] | None:
@@ -127,12 +282,6 @@ def _read_set(request: HttpRequest) -> tuple[bytes, bytes] | None:
     if path == "/" or len(path) > USUAL_PATH_BYTES:
         return None
     return path.encode("utf-8", "surrogateescape"), body[6:]
-
-
-def _may(host: Host, request: HttpRequest, p: Parameters) -> bool:
-    """Whether v2's own users let this through; the path as given, as etcd compares it."""
-    path, writes = request.path[len(PREFIX) :], request.method not in ("GET", "HEAD")
-    return v2_access.may_use(host, request, path, writes=writes, recursive=p.recursive)
 
 
 def parse(request: HttpRequest) -> Parameters:
@@ -253,111 +402,26 @@ _BOOLEANS: Final = _TRUE | {"0", "f", "F", "false", "FALSE", "False"}
 """As Go's ``strconv.ParseBool`` has them."""
 
 
-def _to_command(host: Host, method: str, p: Parameters) -> CommandV2:
-    now_ms = host.now_ms
-    expires_ms = 0 if p.ttl_s is None else now_ms + p.ttl_s * 1000  # none at all: for ever
-    if expires_ms > LAST_EXPIRY_MS:
-        expires_ms = 0
-    if method == "POST":
-        kind = MethodV2.CREATE_UNIQUE
-    elif method == "DELETE":
-        compares = p.previous_index > 0 or p.previous_value != ""
-        kind = MethodV2.COMPARE_AND_DELETE if compares else MethodV2.DELETE
-    elif p.previous_exists is False:
-        kind = MethodV2.CREATE
-    elif p.previous_index > 0 or p.previous_value:
-        kind = MethodV2.COMPARE_AND_SWAP
-    elif p.previous_exists:
-        kind = MethodV2.UPDATE
-    else:
-        kind = MethodV2.SET
-    return CommandV2(
-        kind,
-        p.path,
-        p.value,
-        p.previous_value,
-        p.previous_index,
-        expires_ms,
-        now_ms,
-        p.is_dir,
-        p.recursive,
-        p.refresh,
-    )
-
-
-def _get(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
-    if p.quorum:  # as in etcd it beats "wait": the answer is what there is
-        _when_current(host, request, reply, partial(_answer_get, host, reply, p))
-    elif not p.wait:
-        _answer_get(host, reply, p)
-    elif reply.is_open:  # else the client left while its login was checked
-        _wait(host, request, reply, p)
-
-
-def _answer_get(host: Host, reply: HttpReply, p: Parameters) -> None:
-    tree = host.machine.tree
-    try:
-        text = tree.show(p.path)
-        if text is not None:
-            host.machine.count_v2("gets", is_success=True)
-            reply.respond(200, _headers(host, tree.index), b'{"action":"get","node":%b}\n' % text)
-            return
-        event = tree.get(p.path, host.now_ms, recursive=p.recursive, is_sorted=p.is_sorted)
-    except V2Error as error:
-        host.machine.count_v2("gets", is_success=False)
-        _respond_error(host, reply, error, tree.index)
-        return
-    host.machine.count_v2("gets", is_success=True)
-    _respond_event(host, reply, event)
-
-
-def _wait(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
-    history, tree = host.machine.history_v2, host.machine.tree
-    opened_at = tree.index
-    head = _headers(host, opened_at)
-    waiter = EventWaiter(None, p.path, p.recursive, p.stream, p.wait_index)
-    waiter.call = call = _WaitCall(host, request, reply, p)
-    try:
-        found = (
-            history.find(p.path, p.wait_index, tree.index, recursive=p.recursive)
-            if p.wait_index
-            else None
-        )
-    except V2Error as error:
-        _respond_error(host, reply, error, opened_at)
-        return
-    reply.start(200, head)
-    host.watch_streams.add(call)
-
-    def closed() -> None:
-        host.watch_streams.discard(call)
-        history.remove(waiter)
-
-    reply.on_close(closed)
-    while found is not None:
-        call.deliver(found)
-        if not reply.is_open:
-            return
-        found = history.find(p.path, found.store_index + 1, tree.index, recursive=p.recursive)
-    history.add(waiter)
-
-
 class _WaitCall:
-    """A waiting client. Its answer ends when the user loses the right to it."""
+    """A client that waits for events, until it loses its permission."""
 
-    __slots__ = ("_host", "_parameters", "_reply", "_request", "_texts")
+    __slots__ = ("_parameters", "_reply", "_request", "_service", "_texts")
 
     def __init__(
-        self, host: Host, request: HttpRequest, reply: HttpReply, parameters: Parameters
+        self,
+        service: V2KeysService,
+        request: HttpRequest,
+        reply: HttpReply,
+        parameters: Parameters,
     ) -> None:
         self._parameters = parameters
-        self._texts = host.machine.tree.texts
-        self._host = host
+        self._texts = service.machine.tree.texts
+        self._service = service
         self._request = request
         self._reply = reply
 
     def leave(self, error: ApiError) -> None:
-        """See ``host.Listener``; version 2 has no word for an error within an answer."""
+        """Abort the response: v2 cannot report an error once it has begun."""
         del error
         if self._reply.is_open:  # else the right to it was lost just now
             self._reply.abort()
@@ -371,18 +435,17 @@ class _WaitCall:
             self._reply.finish()
 
     def recheck(self) -> None:
-        """See ``host.Recheckable``."""
-        if self._host.machine.v2_auth.enabled:
+        if self._service.machine.v2_auth.enabled:
             self._recheck_v2()
             return
-        auth, identity = self._host.machine.auth, self._request.identity
+        auth, identity = self._service.machine.auth, self._request.identity
         name = identity.name if identity is not None else self._request.common_name
         rights = auth.rights_of(name)
         if auth.enabled and (rights is None or not rights.has_all_keys):
             self._reply.finish()
 
     def _recheck_v2(self) -> None:
-        host, request, state = self._host, self._request, self._host.machine.v2_auth
+        service, request, state = self._service, self._request, self._service.machine.v2_auth
         if request.v2_revision == state.revision:
             return
         pair = v2_access.basic_of(request)
@@ -391,91 +454,40 @@ class _WaitCall:
         request.v2_revision = state.revision
         request.v2_roles = tuple(state.roles_of(name)) if name in state.users else (GUEST,)
         is_known = pair is None or (was_checked and name in state.users)
-        if not is_known or not _may(host, request, self._parameters):
+        if not is_known or not service.is_permitted(request, self._parameters):
             self._reply.finish()
 
 
 class _WriteWaiter:
-    """A v2 write under way."""
+    """Responds to a v2 write once it is applied."""
 
-    __slots__ = ("_host", "_no_value", "_reply", "_request")
+    __slots__ = ("_no_value", "_reply", "_request", "_service")
 
     def __init__(
-        self, host: Host, reply: HttpReply, request: HttpRequest, *, no_value: bool
+        self, service: V2KeysService, reply: HttpReply, request: HttpRequest, *, no_value: bool
     ) -> None:
         self._no_value = no_value
-        self._host = host
+        self._service = service
         self._reply = reply
         self._request = request
 
     def applied(self, result: object) -> None:
-        """Answer."""
         if isinstance(result, EventV2):
-            _respond_event(self._host, self._reply, result, no_value=self._no_value)
+            self._service.respond_event(self._reply, result, no_value=self._no_value)
         elif isinstance(result, V2Error):
-            _respond_error(self._host, self._reply, result, result.index)
+            self._service.respond_error(self._reply, result, result.index)
         elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
             request, reply = self._request, self._reply
-            v2_access.admit(self._host, request, reply, lambda: handle(self._host, request, reply))
+            self._service.access.admit(
+                request, reply, lambda: self._service.handle(request, reply)
+            )
         elif isinstance(result, ApiError):
-            v2_access.deny(self._host, self._reply)
+            self._service.access.deny(self._reply)
         else:
             raise TypeError(f"result {result!r} of a v2 write")
 
     def rejected(self, rejection: Rejected) -> None:
-        """Answer that there is no result."""
-        _respond_rejection(self._host, self._reply, rejection)
-
-
-def _when_current(
-    host: Host, request: HttpRequest, reply: HttpReply, go_on: Callable[[], None]
-) -> None:
-    waiter = OnReady(go_on, partial(_respond_rejection, host, reply))
-    v2_access.read_barrier(host, request, reply, handle, waiter)
-
-
-def _headers(host: Host, index: int) -> tuple[tuple[bytes, bytes], ...]:
-    return (
-        JSON,
-        (b"X-Etcd-Cluster-Id", b"%x" % host.cluster_id),
-        (b"X-Etcd-Index", b"%d" % index),
-        (b"X-Raft-Index", b"%d" % host.replica.applied_index),
-        (b"X-Raft-Term", b"%d" % host.term),
-    )
+        self._service.respond_rejection(self._reply, rejection)
 
 
 _WITHOUT_VALUE: Final = frozenset({"set", "create", "update", "compareAndSwap"})
-
-
-def _respond_event(
-    host: Host, reply: HttpReply, event: EventV2, *, no_value: bool = False
-) -> None:
-    if no_value and event.action in _WITHOUT_VALUE:
-        body = b'{"action":"%s"}\n' % event.action.encode()
-    else:
-        texts = host.machine.tree.texts
-        body = texts.encode_event(event.action, event.node, event.previous)
-    headers = _headers(host, event.store_index)
-    reply.respond(201 if event.is_created else 200, headers, body)
-
-
-def _respond_error(host: Host, reply: HttpReply, error: V2Error, index: int) -> None:
-    reply.respond(
-        e.HTTP_STATUS.get(error.number, 400),
-        (
-            JSON,
-            (b"X-Etcd-Cluster-Id", b"%x" % host.cluster_id),
-            (b"X-Etcd-Index", b"%d" % index),
-        ),
-        encode_error(error.number, e.MESSAGES[error.number], error.cause, index),
-    )
-
-
-def _respond_rejection(host: Host, reply: HttpReply, rejection: Rejected) -> None:
-    number = e.LEADER_ELECT if rejection.reason is Rejection.NO_LEADER else e.RAFT_INTERNAL
-    cause = (
-        "etcdserver: no leader"
-        if rejection.reason is Rejection.NO_LEADER
-        else f"etcdserver: {rejection.reason.value}"
-    )
-    _respond_error(host, reply, V2Error(number, cause), host.machine.tree.index)

@@ -14,7 +14,6 @@ from etcdwire.errors import ApiError, Code
 from etcdwire.protobuf import Message, decode, encode, of
 from raftkv.api.access import Caller
 from raftkv.api.calls import Call, OutStream, StreamHandler
-from raftkv.api.host import Host
 
 SERVICE: Final = b"/grpc.health.v1.Health/"
 
@@ -40,7 +39,7 @@ class HealthCheckResponse(Message):
     status: int = of(1, "int32")
 
 
-def check(_: Host, call: Call, data: bytes) -> None:
+def check(_service: None, call: Call, data: bytes) -> None:
     """Answer once."""
     if decode(HealthCheckRequest, data).service:
         call.fail(ApiError(Code.NOT_FOUND, "unknown service"))
@@ -51,7 +50,7 @@ def check(_: Host, call: Call, data: bytes) -> None:
 class HealthStream(StreamHandler):
     """One Watch call. The status stays the same until the member stops."""
 
-    def __init__(self, _host: Host, stream: OutStream, _caller: Caller) -> None:
+    def __init__(self, _service: None, stream: OutStream, _caller: Caller) -> None:
         self._stream = stream
 
     def receive(self, data: bytes) -> None:

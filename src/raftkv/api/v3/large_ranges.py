@@ -17,19 +17,14 @@ from etcdwire.hot import encode_field
 from etcdwire.messages import RangeRequest, SortOrder
 from etcdwire.protobuf import decode_request
 from raftkv.api import limits
-from raftkv.api.access import Caller, Level, admit
-from raftkv.api.calls import (
-    BodyWriter,
-    Call,
-    LongCall,
-    OutStream,
-    StreamHandler,
-    find_stale_refusal,
-    when_current,
-)
-from raftkv.api.host import Host
+from raftkv.api.access import Authorizer, Caller, Level
+from raftkv.api.barrier import ReadBarrier, find_stale_refusal
+from raftkv.api.calls import BodyWriter, Call, LongCall, OutStream, StreamHandler
+from raftkv.api.headers import ResponseHeaders
+from raftkv.api.scheduler import Scheduler
 from raftkv.api.turns import choose_pause_s
 from raftkv.auth import policy
+from raftkv.replica.state.machine import Machine
 from raftkv.store.range_walk import walk
 from raftkv.store.ranges import has_revision_filters
 from raftkv.store.txn import check_range
@@ -38,20 +33,13 @@ STALLED_S: Final = 60.0
 """A client that takes nothing for so long loses its answer: the store keeps all that it is to show."""
 
 
-def is_large(host: Host, request: RangeRequest) -> bool:
-    """Whether there are too many keys to answer at once; for their bytes see ``answer_range``."""
-    keys = host.machine.kv.keys_at_most(request.key, request.range_end)
-    return keys > limits.LARGE_KEYS
+class _Scan:
+    """A walk through a range at one revision, which frees the event loop between its steps."""
 
-
-class _Steps:
-    """What both forms do: walk, with the loop free in between."""
-
-    def __init__(self, host: Host, client: int, request: RangeRequest) -> None:
-        self._host = host
+    def __init__(self, large: LargeRanges, client: int, request: RangeRequest) -> None:
+        self._large = large
         self.client = client
-        self.walk = walk(host.machine.kv, request)
-        self.term = host.term
+        self.walk = walk(large.machine.kv, request)
 
     def measure(
         self,
@@ -68,7 +56,7 @@ class _Steps:
         elif self.walk.measure(limits.KEYS_PER_STEP, limits.BYTES_PER_STEP):
             then()
         else:
-            self._host.turns.add(self.client, lambda: self.measure(call, fail, then))
+            self._large.scheduler.turns.add(self.client, lambda: self.measure(call, fail, then))
 
     def send(
         self,
@@ -79,21 +67,21 @@ class _Steps:
     ) -> None:
         """Send the rows as they are taken, then finish."""
         pieces = self.walk.pieces(limits.KEYS_PER_PIECE, limits.BYTES_PER_STEP)
-        _Sending(self._host, self, sink, send, finish, abort, pieces).step()
+        _Sending(self._large, self, sink, send, finish, abort, pieces).step()
 
     @property
     def is_lost(self) -> bool:
-        """Whether a snapshot took the place of all rows."""
-        return self._host.machine.kv is not self.walk.store
+        """Whether a snapshot has replaced the store."""
+        return self._large.machine.kv is not self.walk.store
 
     def close(self) -> None:
-        """Let the store forget again, and forget what was gathered."""
+        """Unpin the revision, and free the collected rows in steps."""
         self.walk.close()
         self._forget()
 
     def _forget(self) -> None:
         if not self.walk.forget(limits.KEYS_PER_STEP):
-            self._host.call_later(0, self._forget)
+            self._large.scheduler.call_later(0, self._forget)
 
 
 @changeable
@@ -104,8 +92,8 @@ class _Sending:
     the collector (``server.garbage``).
     """
 
-    host: Host
-    steps: _Steps
+    large: LargeRanges
+    scan: _Scan
     sink: BodyWriter | OutStream
     send: Callable[[bytes], None]
     finish: Callable[[], None]
@@ -115,77 +103,86 @@ class _Sending:
 
     def step(self) -> None:
         """Send one piece if the client takes it; the loop is free until the next."""
-        sink, steps = self.sink, self.steps
-        if steps.is_lost or self.waited_s > STALLED_S or not sink.is_open:
-            steps.close()
+        sink, scan = self.sink, self.scan
+        if scan.is_lost or self.waited_s > STALLED_S or not sink.is_open:
+            scan.close()
             if sink.is_open:
                 self.abort()
             return
         if sink.pending_bytes() > limits.PENDING_BYTES:
             pause_s = choose_pause_s(self.waited_s)
             self.waited_s += pause_s
-            self.host.call_later(pause_s, self.step)
+            self.large.scheduler.call_later(pause_s, self.step)
             return
         self.waited_s = 0.0
         piece = next(self.pieces, None)
         if piece is None:
-            steps.close()
+            scan.close()
             self.finish()
             return
         self.send(piece)
-        self.host.turns.add(steps.client, self.step)
+        self.large.scheduler.turns.add(scan.client, self.step)
 
 
-def answer(host: Host, client: int, call: Call, request: RangeRequest) -> None:
-    """Answer a plain Range as one message."""
-    steps = _Steps(host, client, request)
-    waiting = LongCall(call)
-    head = host.headers.encode(host.machine.kv.revision, steps.term)
+@changeable
+class LargeRanges:
+    """Serves the ranges that are too large for one step."""
 
-    def measured() -> None:
-        walk = steps.walk
-        writer = waiting.end().begin(len(head) + walk.size_bytes + len(walk.tail))
-        if writer is None:  # too large, or permissions changed meanwhile and the call is repeated
-            steps.close()
-            return
-        writer.send(head)
+    machine: Machine
+    headers: ResponseHeaders
+    scheduler: Scheduler
 
-        def finish() -> None:
-            writer.send(walk.tail)
-            writer.finish()
+    def respond(self, client: int, call: Call, request: RangeRequest) -> None:
+        """Send the response to a Range as one chunked message."""
+        scan = _Scan(self, client, request)
+        waiting = LongCall(call)
+        head = self.headers.encode()
 
-        steps.send(writer, writer.send, finish, writer.abort)
+        def measured() -> None:
+            walk = scan.walk
+            writer = waiting.end().begin(len(head) + walk.size_bytes + len(walk.tail))
+            if (
+                writer is None
+            ):  # too large, or permissions changed meanwhile and the call is repeated
+                scan.close()
+                return
+            writer.send(head)
 
-    steps.measure(waiting, waiting.fail, measured)
+            def finish() -> None:
+                writer.send(walk.tail)
+                writer.finish()
+
+            scan.send(writer, writer.send, finish, writer.abort)
+
+        scan.measure(waiting, waiting.fail, measured)
 
 
-class Gathering:
-    """The ranges of a transaction, one after the other, all as they are at the beginning."""
+class TxnRanges:
+    """Reads a transaction's ranges in steps, all at the same revision."""
 
     def __init__(
         self,
-        host: Host,
+        large: LargeRanges,
         client: int,
         call: Call,
         requests: list[RangeRequest],
         join: Callable[[list[bytes]], bytes],
     ) -> None:
         """``join`` makes the response of their answers. The caller has checked their revisions."""
-        self._host = host
+        self._large = large
         self._call = LongCall(call)
         self._join = join
-        self._all = [_Steps(host, client, request) for request in requests]
+        self._all = [_Scan(large, client, request) for request in requests]
         self._answers: list[bytes] = []
         self._work = _read_whole(self._all, self._answers)
 
     def step(self) -> None:
-        """Read on; the loop is free until the next step."""
         first = self._all[0]
         if self._call.is_open and not first.is_lost and next(self._work, False):
-            self._host.turns.add(first.client, self.step)
+            self._large.scheduler.turns.add(first.client, self.step)
             return
-        for steps in self._all:
-            steps.close()
+        for scan in self._all:
+            scan.close()
         if not self._call.is_open:
             return
         if first.is_lost:
@@ -194,16 +191,16 @@ class Gathering:
             self._call.end().ok(self._join(self._answers))
 
 
-def _read_whole(ranges: list[_Steps], answers: list[bytes]) -> Iterator[bool]:
+def _read_whole(ranges: list[_Scan], answers: list[bytes]) -> Iterator[bool]:
     """Add the answer to each range, without a header; yields True after each step."""
-    for steps in ranges:
-        while not steps.walk.measure(limits.KEYS_PER_STEP, limits.BYTES_PER_STEP):
+    for scan in ranges:
+        while not scan.walk.measure(limits.KEYS_PER_STEP, limits.BYTES_PER_STEP):
             yield True
         pieces: list[bytes] = []
-        for piece in steps.walk.pieces(limits.KEYS_PER_PIECE, limits.BYTES_PER_STEP):
+        for piece in scan.walk.pieces(limits.KEYS_PER_PIECE, limits.BYTES_PER_STEP):
             pieces.append(piece)
             yield True
-        answers.append(b"".join((*pieces, steps.walk.tail)))
+        answers.append(b"".join((*pieces, scan.walk.tail)))
         yield True
 
 
@@ -224,40 +221,48 @@ def _check_streamed(request: RangeRequest) -> None:
 class RangeStream(StreamHandler):
     """One RangeStream call."""
 
-    def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
-        self._host = host
+    def __init__(
+        self,
+        large: LargeRanges,
+        barrier: ReadBarrier,
+        authorizer: Authorizer,
+        stream: OutStream,
+        caller: Caller,
+    ) -> None:
+        self._large, self._barrier, self._authorizer = large, barrier, authorizer
         self._stream = stream
         self._caller = caller
-        self._client = host.turns.client
+        self._client = large.scheduler.turns.client
 
     def receive(self, data: bytes) -> None:
-        """The one RangeRequest."""
         request = decode_request(RangeRequest, data)
         check_range(request)
         _check_streamed(request)
-        host, fail = self._host, self._stream.finish
+        fail = self._stream.finish
 
         def authorize() -> None:
             check = partial(policy.check_range, request=request)
-            admit(host, self._caller, Level.USER, partial(self._begin, request), fail, check=check)
+            self._authorizer.admit(
+                self._caller, Level.USER, partial(self._begin, request), fail, check=check
+            )
 
         if request.serializable:
             authorize()
         else:  # the rights must be as new as the values
-            when_current(host, authorize, fail)
+            self._barrier.wait(authorize, fail)
 
     def _begin(self, request: RangeRequest) -> None:
-        host, stream = self._host, self._stream
-        refusal = None if request.serializable else find_stale_refusal(host)
+        large, stream = self._large, self._stream
+        refusal = None if request.serializable else find_stale_refusal(large.machine)
         if refusal is not None:
             stream.finish(refusal)
             return
         try:
-            steps = _Steps(host, self._client, request)
+            scan = _Scan(large, self._client, request)
         except ApiError as error:
             stream.finish(error)
             return
-        head = host.headers.encode(host.machine.kv.revision, steps.term)
+        head = large.headers.encode()
 
         held: list[bytes] = []
 
@@ -268,8 +273,8 @@ class RangeStream(StreamHandler):
             held.append(piece)
 
         def finish() -> None:
-            stream.send(encode_field(b"\x0a", b"".join((head, *held, steps.walk.tail))))
+            stream.send(encode_field(b"\x0a", b"".join((head, *held, scan.walk.tail))))
             stream.finish()
 
         abort = partial(stream.finish, TIMEOUT)
-        steps.measure(stream, stream.finish, lambda: steps.send(stream, send, finish, abort))
+        scan.measure(stream, stream.finish, lambda: scan.send(stream, send, finish, abort))

@@ -15,31 +15,34 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import field
 from operator import itemgetter
 from typing import Final
 
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
+from etcdwire.data_classes import changeable
 from etcdwire.errors import PERMISSION_DENIED, USER_EMPTY, ApiError, Code, RequestError
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import decode, decode_request, encode
-from raftkv.api.access import Caller, identify, note_deleted
+from raftkv.api.access import Authorizer, Caller, note_deleted
+from raftkv.api.barrier import ReadBarrier, find_stale_refusal
 from raftkv.api.calls import (
     UNREAD_BYTES_MAX,
-    AlteredCall,
     BodyWriter,
+    BufferedBody,
     Call,
-    GatheredBody,
     Identity,
+    InterceptedCall,
     OutStream,
     StreamHandler,
-    find_stale_refusal,
-    make_header,
-    when_current,
 )
-from raftkv.api.host import Host
-from raftkv.api.v3 import kv as v3_kv
-from raftkv.api.v3 import lease as v3_lease
+from raftkv.api.headers import ResponseHeaders
+from raftkv.api.interfaces import Consensus
+from raftkv.api.scheduler import Scheduler
+from raftkv.api.v3.kv import KVService
+from raftkv.api.v3.lease import LeaseService
+from raftkv.replica.state.machine import Machine
 from raftkv.store.ranges import answer_range
 from raftkv.watch.hub import Delivery, Watcher
 
@@ -54,8 +57,12 @@ _MISSING_LEADER: Final = RequestError(Code.UNKNOWN, '"leader" field must be prov
 _UNREAD: Final = RequestError(Code.RESOURCE_EXHAUSTED, "election: too many answers were not read")
 
 
-class _Step(AlteredCall):
-    """A call made on behalf of another: its answer goes on, its error ends the whole."""
+def _raise(_: Call, error: Exception) -> None:
+    raise error
+
+
+class _SubCall(InterceptedCall):
+    """A KV or Lease call on behalf of another call, which fails with it."""
 
     __slots__ = ()
 
@@ -63,35 +70,135 @@ class _Step(AlteredCall):
         """Never needed: steps do not wait."""
 
     def begin(self, length: int) -> BodyWriter:  # noqa: ARG002 - see ``Call``
-        """See ``Call``."""
-        return GatheredBody(self)
+        return BufferedBody(self)
 
     def ok(self, body: bytes) -> None:
-        """Go on."""
         try:
-            self._answer(body)
+            self._respond(body)
         except ApiError as error:
             self.fail(error)
 
 
-def _first(host: Host, prefix: bytes, before: int = 0) -> m.KeyValue | None:
-    """The oldest key below a prefix; with ``before`` the youngest older than that revision.
+@changeable
+class LockService:
+    """Serves locks and elections, and owns the open Observe streams."""
 
-    Raises:
-        RequestError: nothing may be read now.
-    """
-    kv = host.machine.kv
-    queue = host.range_cache.list_by_age(kv, prefix, prefix_end(prefix))
-    at = bisect_left(queue, before, key=itemgetter(1)) - 1 if before else 0
-    return decode(m.KeyValue, kv.rows.get(queue[at][0])) if 0 <= at < len(queue) else None
+    kv: KVService
+    leases: LeaseService
+    consensus: Consensus
+    machine: Machine
+    barrier: ReadBarrier
+    authorizer: Authorizer
+    headers: ResponseHeaders
+    scheduler: Scheduler
+    now_ms: Callable[[], int]
+    observers: set[ObserveStream] = field(default_factory=set)
+
+    def run_txn(self, call: Call, txn: m.TxnRequest) -> None:
+        """Raise ``ApiError`` if the transaction does not pass its checks."""
+        self.kv.txn([(call, encode(txn), None)], _raise)
+
+    def find_candidate(self, prefix: bytes, before: int = 0) -> m.KeyValue | None:
+        """Return the oldest key under a prefix, or the newest that was created ``before`` a revision.
+
+        Raises ``RequestError`` while the store refuses reads.
+        """
+        kv = self.machine.kv
+        queue = self.kv.reader.cache.list_by_age(kv, prefix, prefix_end(prefix))
+        at = bisect_left(queue, before, key=itemgetter(1)) - 1 if before else 0
+        return decode(m.KeyValue, kv.rows.get(queue[at][0])) if 0 <= at < len(queue) else None
+
+    def lock(self, call: Call, data: bytes) -> None:
+        """Respond once the lock is held. Clients use the response's revision for fencing."""
+        request = decode_request(ml.LockRequest, data)
+
+        def won(held: _Candidacy) -> None:
+            call.ok(encode(ml.LockResponse(self.headers.make(), held.key)))
+
+        _Candidacy(self, call, request.name, request.lease, None, won).begin()
+
+    def unlock(self, call: Call, data: bytes) -> None:
+        request = decode_request(ml.UnlockRequest, data)
+
+        def deleted(body: bytes) -> None:
+            answer = decode(m.DeleteRangeResponse, body)
+            note_deleted(call, [request.key] if answer.deleted else [])
+            call.ok(encode(ml.UnlockResponse(answer.header)))
+
+        message = encode(m.DeleteRangeRequest(request.key))
+        self.kv.delete_range([(_SubCall(call, deleted), message, None)], _raise)
+
+    def campaign(self, call: Call, data: bytes) -> None:
+        """Respond once the caller is elected."""
+        request = decode_request(ml.CampaignRequest, data)
+
+        def won(elected: _Candidacy) -> None:
+            leader = ml.LeaderKey(request.name, elected.key, elected.revision, elected.lease)
+            call.ok(encode(ml.CampaignResponse(self.headers.make(elected.led_at), leader)))
+
+        _Candidacy(self, call, request.name, request.lease, request.value, won).begin()
+
+    def _as_leader(
+        self,
+        call: Call,
+        leader: ml.LeaderKey,
+        operation: m.RequestOp,
+        then: Callable[[m.TxnResponse], None],
+    ) -> None:
+        guard = m.Compare(
+            target=m.CompareTarget.CREATE, key=leader.key, create_revision=leader.rev
+        )
+        txn = m.TxnRequest([guard], [operation])
+        self.run_txn(_SubCall(call, lambda body: then(decode(m.TxnResponse, body))), txn)
+
+    def proclaim(self, call: Call, data: bytes) -> None:
+        """Change the leader's value."""
+        request = decode_request(ml.ProclaimRequest, data)
+        leader = request.leader
+        if leader is None:
+            raise _MISSING_LEADER.copy()
+        put = m.RequestOp(request_put=m.PutRequest(leader.key, request.value, leader.lease))
+
+        def then(answer: m.TxnResponse) -> None:
+            if answer.succeeded:
+                call.ok(encode(ml.ProclaimResponse(answer.header)))
+            else:
+                call.fail(_NOT_LEADER)
+
+        self._as_leader(call, leader, put, then)
+
+    def resign(self, call: Call, data: bytes) -> None:
+        """It is no error if another candidate leads already."""
+        request = decode_request(ml.ResignRequest, data)
+        leader = request.leader
+        if leader is None:
+            raise _MISSING_LEADER.copy()
+        delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(leader.key))
+
+        def then(answer: m.TxnResponse) -> None:
+            is_deleted = answer.succeeded and leader.rev  # 0 is the revision of a missing key
+            note_deleted(call, [leader.key] if is_deleted else [])
+            call.ok(encode(ml.ResignResponse(answer.header)))
+
+        self._as_leader(call, leader, delete, then)
+
+    def leader(self, call: Call, data: bytes) -> None:
+        prefix = decode_request(ml.LeaderRequest, data).name + b"/"
+        identity = call.identity
+        if identity is not None and not identity.rights.may_read(prefix, prefix_end(prefix)):
+            raise PERMISSION_DENIED.copy()
+        found = self.find_candidate(prefix)
+        if found is None:
+            raise _NO_LEADER.copy()
+        call.ok(encode(ml.LeaderResponse(self.headers.make(), found)))
 
 
 class _Candidacy:
-    """One caller on its way to a lock or to leadership."""
+    """A caller that waits for a lock or for leadership."""
 
     def __init__(
         self,
-        host: Host,
+        service: LockService,
         call: Call,
         name: bytes,
         lease: int,
@@ -99,7 +206,7 @@ class _Candidacy:
         won: Callable[[_Candidacy], None],
     ) -> None:
         """``value``: what its key holds from now on; None for a lock, which changes no key that is there."""
-        self._host = host
+        self._service = service
         self._call = call
         self._prefix = name + b"/"
         self._value = value
@@ -120,7 +227,7 @@ class _Candidacy:
             self._enter()
             return
         request = encode(m.LeaseGrantRequest(SESSION_TTL_S))
-        v3_lease.grant(self._host, _Step(self._call, self._granted), request)
+        self._service.leases.grant(_SubCall(self._call, self._granted), request)
 
     def _granted(self, body: bytes) -> None:
         self.lease = decode(m.LeaseGrantResponse, body).ID
@@ -135,7 +242,7 @@ class _Candidacy:
         right = m.RequestOp(request_txn=m.TxnRequest(failure=[queue]))
         guard = m.Compare(target=m.CompareTarget.CREATE, key=self.key, create_revision=0)
         txn = m.TxnRequest([guard], [put, right], [get])
-        v3_kv.txn(self._host, _Step(self._call, self._entered), encode(txn))
+        self._service.run_txn(_SubCall(self._call, self._entered), txn)
 
     def _entered(self, body: bytes) -> None:
         answer = decode(m.TxnResponse, body)
@@ -150,8 +257,8 @@ class _Candidacy:
         if self._value is None or found.kvs[0].value == self._value:
             self._check()
             return
-        if _first(self._host, self._prefix, self.revision) is None:
-            self.led_at = self._host.machine.kv.revision
+        if self._service.find_candidate(self._prefix, self.revision) is None:
+            self.led_at = self._service.machine.kv.revision
         self._write(m.PutRequest(self.key, self._value, self.lease), self._check)
 
     def _write(self, put: m.PutRequest, otherwise: Callable[[], None]) -> None:
@@ -169,7 +276,7 @@ class _Candidacy:
             target=m.CompareTarget.CREATE, key=self.key, create_revision=self.revision
         )
         txn = m.TxnRequest([guard], [m.RequestOp(request_put=put)])
-        v3_kv.txn(self._host, _Step(self._call, written), encode(txn))
+        self._service.run_txn(_SubCall(self._call, written), txn)
 
     def _win(self) -> None:
         """Be the first, once no former call with this lease can delete the key."""
@@ -188,19 +295,21 @@ class _Candidacy:
             prefix, prefix_end(prefix), 1, made, max_create_revision=made - 1, keys_only=True
         )
         try:
-            return bool(decode(m.RangeResponse, answer_range(self._host.machine.kv, request)).kvs)
+            return bool(
+                decode(m.RangeResponse, answer_range(self._service.machine.kv, request)).kvs
+            )
         except RequestError:
             return True
 
     def _check(self) -> None:
-        """Won, lost, or to be looked at again when the one before is gone."""
-        host = self._host
+        """Win, fail, or wait for the deletion of the preceding key."""
+        service = self._service
         self._stop()
-        own = host.machine.kv.latest(self.key)
+        own = service.machine.kv.latest(self.key)
         if own is None or decode(m.KeyValue, own).create_revision != self.revision:
             self._call.fail(_SESSION_EXPIRED)
             return
-        before = _first(host, self._prefix, self.revision)
+        before = service.find_candidate(self._prefix, self.revision)
         if before is None:
             self._win()
             return
@@ -209,35 +318,35 @@ class _Candidacy:
             self._withdraw()
             return
         for key in (before.key, self.key):
-            watcher = Watcher(self, 0, key, b"", host.machine.kv.revision + 1, no_put=True)
+            watcher = Watcher(self, 0, key, b"", service.machine.kv.revision + 1, no_put=True)
             self._watchers.append(watcher)
-            host.machine.hub.add(watcher)
+            service.machine.hub.add(watcher)
 
     def _stop(self) -> None:
         for watcher in self._watchers:
-            self._host.machine.hub.remove(watcher)
+            self._service.machine.hub.remove(watcher)
         self._watchers.clear()
         self._call.on_close(None)
 
     def deliver(self, delivery: Delivery, watch_ids: Sequence[int]) -> None:
         """A key that we wait for was deleted (as a stream of the hub)."""
         del delivery, watch_ids
-        self._host.call_later(0, self._check_if_waiting)
+        self._service.scheduler.call_later(0, self._check_if_waiting)
 
     def catch_up_later(self, watcher: Watcher) -> None:
         """The state was replaced by a snapshot: check again (as a stream of the hub)."""
         if watcher in self._watchers:
-            self._host.call_later(0, self._check_if_waiting)
+            self._service.scheduler.call_later(0, self._check_if_waiting)
 
     def _check_if_waiting(self) -> None:
         """Confirm with the leader first: a member that lags may not know that the place is lost."""
         if self._watchers:
-            when_current(self._host, self._confirmed, self._unconfirmed)
+            self._service.barrier.wait(self._confirmed, self._unconfirmed)
 
     def _confirmed(self) -> None:
         if not self._watchers:
             return
-        refusal = find_stale_refusal(self._host)
+        refusal = find_stale_refusal(self._service.machine)
         if refusal is not None:
             self.leave(refusal)
             return
@@ -253,12 +362,8 @@ class _Candidacy:
         self._check()
 
     def _identify(self) -> Identity | None:
-        """The caller with the rights of now: they may have changed while it waited.
-
-        Raises:
-            RequestError: there is no such user any more, or users were switched on meanwhile.
-        """
-        auth, before = self._host.machine.auth, self._call.identity
+        """Return the caller's current permissions. Raises ``RequestError`` if it is no user now."""
+        auth, before = self._service.machine.auth, self._call.identity
         if not auth.enabled:
             return None
         if before is None:
@@ -285,7 +390,7 @@ class _Candidacy:
         self._is_gone = True
         if self._watchers:
             self._stop()
-            self._withdraw(self._host.now_ms + PROMPT_MS)
+            self._withdraw(self._service.now_ms() + PROMPT_MS)
 
     def _withdraw(self, prompt_until_ms: int | None = None) -> None:
         """Leave the queue while another is still in front.
@@ -293,14 +398,18 @@ class _Candidacy:
         This member may have hung or been cut off, and the caller have won through another one. So a
         place that has become the first is given up only if the caller has left just now.
         """
-        host = self._host
-        own = host.machine.kv.index.revisions(self.key)[1]
-        if own != self.revision or find_stale_refusal(host) is not None:
+        service = self._service
+        own = service.machine.kv.index.revisions(self.key)[1]
+        if own != self.revision or find_stale_refusal(service.machine) is not None:
             return
-        before = _first(host, self._prefix, self.revision)
+        before = service.find_candidate(self._prefix, self.revision)
         if before is None:
-            is_prompt = prompt_until_ms is not None and host.now_ms <= prompt_until_ms
-            if is_prompt and self._written_at == own and not host.was_out_of_touch:
+            is_prompt = prompt_until_ms is not None and service.now_ms() <= prompt_until_ms
+            if (
+                is_prompt
+                and self._written_at == own
+                and not service.consensus.was_recently_leaderless
+            ):
                 unchanged = m.Compare(target=m.CompareTarget.MOD, key=self.key, mod_revision=own)
                 self._delete([unchanged], lambda: None)
             return
@@ -314,11 +423,11 @@ class _Candidacy:
         """Leave the queue if the guards hold. Without the right to, the lease will end it."""
         delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(self.key))
         with suppress(ApiError):
-            step = _Step(_Nobody(self._identify()), lambda _: then())
-            v3_kv.txn(self._host, step, encode(m.TxnRequest(guards, [delete])))
+            step = _SubCall(_DiscardedCall(self._identify()), lambda _: then())
+            self._service.run_txn(step, m.TxnRequest(guards, [delete]))
 
 
-class _Nobody:
+class _DiscardedCall:
     """A call whose answer is discarded."""
 
     __slots__ = ("identity",)
@@ -330,8 +439,7 @@ class _Nobody:
         """There is no client that could disconnect."""
 
     def begin(self, length: int) -> BodyWriter:  # noqa: ARG002 - see ``Call``
-        """See ``Call``."""
-        return GatheredBody(self)
+        return BufferedBody(self)
 
     def ok(self, body: bytes) -> None:
         """Done."""
@@ -340,188 +448,96 @@ class _Nobody:
         """The lease will end it."""
 
 
-def lock(host: Host, call: Call, data: bytes) -> None:
-    """Lock: answered when the lock is held, with a revision at which it is: clients fence with that."""
-    request = decode_request(ml.LockRequest, data)
-
-    def won(held: _Candidacy) -> None:
-        call.ok(encode(ml.LockResponse(make_header(host), held.key)))
-
-    _Candidacy(host, call, request.name, request.lease, None, won).begin()
-
-
-def unlock(host: Host, call: Call, data: bytes) -> None:
-    request = decode_request(ml.UnlockRequest, data)
-
-    def deleted(body: bytes) -> None:
-        answer = decode(m.DeleteRangeResponse, body)
-        note_deleted(call, [request.key] if answer.deleted else [])
-        call.ok(encode(ml.UnlockResponse(answer.header)))
-
-    v3_kv.delete_range(host, _Step(call, deleted), encode(m.DeleteRangeRequest(request.key)))
-
-
-def campaign(host: Host, call: Call, data: bytes) -> None:
-    """Campaign: answered when elected."""
-    request = decode_request(ml.CampaignRequest, data)
-
-    def won(elected: _Candidacy) -> None:
-        leader = ml.LeaderKey(request.name, elected.key, elected.revision, elected.lease)
-        call.ok(encode(ml.CampaignResponse(make_header(host, elected.led_at), leader)))
-
-    _Candidacy(host, call, request.name, request.lease, request.value, won).begin()
-
-
-def _as_leader(
-    host: Host,
-    call: Call,
-    leader: ml.LeaderKey,
-    operation: m.RequestOp,
-    then: Callable[[m.TxnResponse], None],
-) -> None:
-    guard = m.Compare(target=m.CompareTarget.CREATE, key=leader.key, create_revision=leader.rev)
-    txn = m.TxnRequest([guard], [operation])
-    v3_kv.txn(host, _Step(call, lambda body: then(decode(m.TxnResponse, body))), encode(txn))
-
-
-def proclaim(host: Host, call: Call, data: bytes) -> None:
-    """Proclaim: another value of the leader."""
-    request = decode_request(ml.ProclaimRequest, data)
-    leader = request.leader
-    if leader is None:
-        raise _MISSING_LEADER.copy()
-    put = m.RequestOp(request_put=m.PutRequest(leader.key, request.value, leader.lease))
-
-    def then(answer: m.TxnResponse) -> None:
-        if answer.succeeded:
-            call.ok(encode(ml.ProclaimResponse(answer.header)))
-        else:
-            call.fail(_NOT_LEADER)
-
-    _as_leader(host, call, leader, put, then)
-
-
-def resign(host: Host, call: Call, data: bytes) -> None:
-    """Resign; no error when somebody else leads already."""
-    request = decode_request(ml.ResignRequest, data)
-    leader = request.leader
-    if leader is None:
-        raise _MISSING_LEADER.copy()
-    delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(leader.key))
-
-    def then(answer: m.TxnResponse) -> None:
-        is_deleted = answer.succeeded and leader.rev  # 0 is the revision of a missing key
-        note_deleted(call, [leader.key] if is_deleted else [])
-        call.ok(encode(ml.ResignResponse(answer.header)))
-
-    _as_leader(host, call, leader, delete, then)
-
-
-def leader(host: Host, call: Call, data: bytes) -> None:
-    """Leader: who leads now."""
-    prefix = decode_request(ml.LeaderRequest, data).name + b"/"
-    identity = call.identity
-    if identity is not None and not identity.rights.may_read(prefix, prefix_end(prefix)):
-        raise PERMISSION_DENIED.copy()
-    found = _first(host, prefix)
-    if found is None:
-        raise _NO_LEADER.copy()
-    call.ok(encode(ml.LeaderResponse(make_header(host), found)))
-
-
-class Observation(StreamHandler):
+class ObserveStream(StreamHandler):
     """One Observe call: every leader, and every value that it proclaims."""
 
-    def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
-        self._host = host
+    def __init__(self, service: LockService, stream: OutStream, caller: Caller) -> None:
+        self._service = service
         self._stream = stream
         self._caller = caller
         self._watcher: Watcher | None = None
-        self._shown = m.KeyValue()
+        self._sent = m.KeyValue()
         """What was sent last."""
         self._user = ""
         """Like a watch, the call outlives the token that opened it, but not the user's right."""
-        host.watch_streams.add(self)
+        service.observers.add(self)
 
     def receive(self, data: bytes) -> None:
-        """The one LeaderRequest."""
         prefix = decode_request(ml.LeaderRequest, data).name + b"/"
         self._note_user()
-        when_current(self._host, lambda: self._begin(prefix), self._stream.finish)
+        self._service.barrier.wait(lambda: self._begin(prefix), self._stream.finish)
 
     def _note_user(self) -> None:
-        if self._host.machine.auth.enabled and not self._user:
-            self._user = identify(self._host, self._caller).name
+        if self._service.machine.auth.enabled and not self._user:
+            self._user = self._service.authorizer.identify(self._caller).name
 
     def _begin(self, prefix: bytes) -> None:
         if not self._stream.is_open:
             return
-        revision = self._host.machine.kv.revision
+        revision = self._service.machine.kv.revision
         self._watcher = Watcher(self, 0, prefix, prefix_end(prefix), revision + 1)
-        self._look_anew(self._watcher)
+        self._subscribe(self._watcher)
 
-    def _look_anew(self, watcher: Watcher) -> None:
-        """Go on from a state of which nothing was checked: it may have no keys yet, or other rights."""
-        refusal = find_stale_refusal(self._host)
+    def _subscribe(self, watcher: Watcher) -> None:
+        """Check the store and the user's permissions, then send the leader and watch for changes."""
+        refusal = find_stale_refusal(self._service.machine)
         if refusal is not None:
             self._stream.finish(refusal)
             return
         self.recheck()
         if self._stream.is_open:
-            self._host.machine.hub.add(watcher)
-            self._look()
+            self._service.machine.hub.add(watcher)
+            self._send_current()
 
     def leave(self, error: ApiError) -> None:
-        """See ``host.Listener``."""
         self._stream.finish(error)
 
     def recheck(self) -> None:
         """Users or roles changed, or the call begins: check the permission to read."""
-        host, watcher = self._host, self._watcher
-        if watcher is None or not host.machine.auth.enabled:
+        service, watcher = self._service, self._watcher
+        if watcher is None or not service.machine.auth.enabled:
             return
         try:
             self._note_user()
-            rights = host.machine.auth.rights_of(self._user)
+            rights = service.machine.auth.rights_of(self._user)
             if rights is None or not rights.may_read(watcher.key, watcher.range_end):
                 raise PERMISSION_DENIED.copy()
         except ApiError as error:
             self._stream.finish(error)
 
-    def _look(self) -> None:
+    def _send_current(self) -> None:
         if self._watcher is None or not self._stream.is_open:
             return
-        found = _first(self._host, self._watcher.key)
+        found = self._service.find_candidate(self._watcher.key)
         if found is not None:
-            self._show(found)
+            self._send(found)
 
-    def _show(self, found: m.KeyValue) -> None:
-        if found.mod_revision != self._shown.mod_revision and self._stream.is_open:
-            self._shown = found
-            self._stream.send(encode(ml.LeaderResponse(make_header(self._host), found)))
+    def _send(self, found: m.KeyValue) -> None:
+        if found.mod_revision != self._sent.mod_revision and self._stream.is_open:
+            self._sent = found
+            self._stream.send(encode(ml.LeaderResponse(self._service.headers.make(), found)))
             if self._stream.pending_bytes() > UNREAD_BYTES_MAX:
                 self._stream.finish(_UNREAD)
 
     def deliver(self, delivery: Delivery, watch_ids: Sequence[int]) -> None:
         """Something changed below the name (as a stream of the hub).
 
-        Several changes may come at once: each value of who led is shown, then who leads now.
+        Several changes may come at once: each value of who led is sent, then who leads now.
         """
         del watch_ids
         for event in decode(m.WatchResponse, b"".join(delivery.events)).events:
-            kv, shown = event.kv, self._shown
-            is_known = kv is not None and kv.create_revision == shown.create_revision > 0
-            if kv is not None and is_known and kv.mod_revision > shown.mod_revision:
-                self._show(kv)
-        self._look()
+            kv, sent = event.kv, self._sent
+            is_known = kv is not None and kv.create_revision == sent.create_revision > 0
+            if kv is not None and is_known and kv.mod_revision > sent.mod_revision:
+                self._send(kv)
+        self._send_current()
 
     def catch_up_later(self, watcher: Watcher) -> None:
         """The state was replaced by a snapshot: check again (as a stream of the hub)."""
-        self._look_anew(watcher)
+        self._subscribe(watcher)
 
     def close(self) -> None:
-        """The call ended."""
-        self._host.watch_streams.discard(self)
+        self._service.observers.discard(self)
         watcher, self._watcher = self._watcher, None  # it refers to this call: see ADR 17
         if watcher is not None:
-            self._host.machine.hub.remove(watcher)
+            self._service.machine.hub.remove(watcher)

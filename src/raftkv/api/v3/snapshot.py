@@ -18,10 +18,11 @@ from etcdwire import messages as m
 from etcdwire.errors import PERMISSION_DENIED, ApiError, Code
 from etcdwire.protobuf import encode
 from raftkv.api import limits
-from raftkv.api.access import Caller, identify
-from raftkv.api.calls import OutStream, StreamHandler, make_header
-from raftkv.api.host import Host, SnapshotSource
+from raftkv.api.access import Caller
+from raftkv.api.calls import OutStream, StreamHandler
+from raftkv.api.interfaces import SnapshotSource
 from raftkv.api.turns import choose_pause_s
+from raftkv.api.v3.maintenance import MaintenanceService
 from raftkv.api.versions import STORAGE_VERSION
 from raftkv.auth.state import ROOT
 from raftkv.replica.effects import Rejected
@@ -40,8 +41,8 @@ BEHIND: Final = "raftkv: this member has not caught up: try again later, or ask 
 class SnapshotStream(StreamHandler):
     """One Snapshot call, and the waiter of its read barrier."""
 
-    def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
-        self._host = host
+    def __init__(self, service: MaintenanceService, stream: OutStream, caller: Caller) -> None:
+        self._service = service
         self._stream = stream
         self._caller = caller
         self._name = ""
@@ -51,12 +52,12 @@ class SnapshotStream(StreamHandler):
         self._rounds_count = 0
         self._had_leader = False
         """When the last read began; a moment without a leader is no lost quorum."""
-        self._give_up: Callable[[], object] = lambda: None
+        self._cancel_export: Callable[[], object] = lambda: None
 
     def receive(self, data: bytes) -> None:  # noqa: ARG002 - the request has no fields
         """Serve a caller who was admitted just now."""
-        auth = self._host.machine.auth
-        self._name = identify(self._host, self._caller).name if auth.enabled else ""
+        auth = self._service.machine.auth
+        self._name = self._service.authorizer.identify(self._caller).name if auth.enabled else ""
         self._auth_revision = auth.revision
         self._catch_up()
         self._wait()
@@ -64,17 +65,17 @@ class SnapshotStream(StreamHandler):
     def _catch_up(self) -> None:
         self._rounds_count += 1
         self._had_leader = self._has_leader()
-        self._host.read(self)
+        self._service.consensus.read(self)
 
     def _has_leader(self) -> bool:
-        return self._host.leader_id != NO_MEMBER
+        return self._service.consensus.leader_id != NO_MEMBER
 
     def ready(self) -> None:
         """Write the file, unless the keys are yet to come or the caller has gone."""
-        if self._host.standby.phase == Phase.COPYING:  # its store may not know that yet
+        if self._service.standby.state.phase == Phase.COPYING:  # its store may not know that yet
             self._deliver(COPY_INCOMPLETE.copy())
         elif self._stream.is_open:
-            self._give_up = self._host.export_snapshot(self._deliver)
+            self._cancel_export = self._service.backend.export_snapshot(self._deliver)
 
     def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``waiters``
         """This member is still behind, or has no quorum."""
@@ -87,16 +88,20 @@ class SnapshotStream(StreamHandler):
 
     def _wait(self) -> None:
         if self._is_waiting:
-            self._host.call_later(limits.SNAPSHOT_SILENCE_MS / 1000, self._break_silence)
+            self._service.scheduler.call_later(
+                limits.SNAPSHOT_SILENCE_MS / 1000, self._send_keepalive
+            )
 
-    def _break_silence(self) -> None:
+    def _send_keepalive(self) -> None:
         if not self._is_waiting:
             return
         if self._stream.is_open:
-            self._send(b"", max(self._host.used_bytes(), 1))  # clients take 0 for the end
+            self._send(
+                b"", max(self._service.backend.used_bytes(), 1)
+            )  # clients take 0 for the end
             self._wait()
         else:
-            self._give_up()
+            self._cancel_export()
 
     def _deliver(self, found: SnapshotSource | ApiError) -> None:
         self._is_waiting = False
@@ -109,18 +114,17 @@ class SnapshotStream(StreamHandler):
             self._stream.finish(PERMISSION_DENIED.copy())
 
     def _is_allowed(self) -> bool:
-        """The file has what was applied since the call began: its caller may be root no more.
-
-        Or its login has ended with its password.
-        """
-        auth = self._host.machine.auth
+        """Whether the caller is still root, with the same password: the file holds later writes too."""
+        auth = self._service.machine.auth
         if not auth.enabled:
             return True
         user = auth.users.get(self._name)
         if self._caller.token and user and user.credential_revision > self._auth_revision:
             return False
         try:
-            return auth.has_role(self._name or identify(self._host, self._caller).name, ROOT)
+            return auth.has_role(
+                self._name or self._service.authorizer.identify(self._caller).name, ROOT
+            )
         except ApiError:
             return False
 
@@ -134,7 +138,7 @@ class SnapshotStream(StreamHandler):
             if unread_s < UNREAD_MAX_S:
                 pause_s = choose_pause_s(unread_s)
                 again = partial(self._pump, source, left_bytes, unread_s + pause_s)
-                self._host.call_later(pause_s, again)
+                self._service.scheduler.call_later(pause_s, again)
             else:
                 source.close()
                 stream.finish(ApiError(Code.UNAVAILABLE, UNREAD))
@@ -146,8 +150,8 @@ class SnapshotStream(StreamHandler):
             return
         left_bytes = max(left_bytes - len(chunk), 0)
         self._send(chunk, left_bytes)
-        self._host.call_later(0, lambda: self._pump(source, left_bytes))
+        self._service.scheduler.call_later(0, lambda: self._pump(source, left_bytes))
 
     def _send(self, chunk: bytes, left_bytes: int) -> None:
-        header = make_header(self._host, revision=0)
+        header = self._service.headers.make(revision=0)
         self._stream.send(encode(m.SnapshotResponse(header, left_bytes, chunk, STORAGE_VERSION)))

@@ -8,10 +8,12 @@ follow in time, the primary goes on.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import field
 from functools import partial
 from typing import Final
 
 from etcdwire.changes.rows import Row, encode_rows, revision_of
+from etcdwire.data_classes import changeable
 from etcdwire.errors import (
     AUTH_OLD_REVISION,
     COMPACTED,
@@ -45,16 +47,14 @@ from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
 from raftkv.api.access import GuardedCall
 from raftkv.api.admission import Mode
-from raftkv.api.calls import (
-    AlteredCall,
-    Call,
-    confirm_rights,
-    is_unidentified,
-    make_header,
-    propose,
-)
-from raftkv.api.host import Host
+from raftkv.api.barrier import ReadBarrier, is_unidentified
+from raftkv.api.calls import Call, InterceptedCall
+from raftkv.api.headers import ResponseHeaders
+from raftkv.api.interfaces import Admission, Consensus, StandbyControl
+from raftkv.api.proposer import Proposer
+from raftkv.api.scheduler import Scheduler
 from raftkv.replica.members.levels import STANDBYS
+from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import (
     COPY_INCOMPLETE,
     Phase,
@@ -63,6 +63,7 @@ from raftkv.replica.state.standby import (
     encode_standby,
 )
 from raftkv.values import NO_MEMBER
+from raftkv.watch.change_readers import ChangeReaders
 from raftkv.watch.feed import Feed
 
 GATHER_S: Final = 0.05
@@ -90,106 +91,230 @@ STOP_LEFT: Final = "the alarm CORRUPT is left from when a standby took over from
 DISK_FULL: Final = "the disk of {} is full: free space there"
 
 
-def _propose(host: Host, call: Call, command: StandbyCommand) -> None:
-    """Replicate a command, once all members understand it."""
-    if host.membership.level < STANDBYS:
-        is_beginning = host.standby.phase == Phase.COPYING  # not all members have started
-        raise (COPY_INCOMPLETE if is_beginning else NOT_CAPABLE).copy()
-    data = encode_standby(command)
-    if call.identity is None:  # the log takes it for a member's own; but auth may be on by now
-        confirm_rights(host, call, partial(propose, host, call, data))
-    else:
-        propose(host, call, data)
+@changeable
+class StandbyService:
+    """The change feed, a standby's status, and both sides of a switchover."""
 
+    consensus: Consensus
+    machine: Machine
+    proposer: Proposer
+    barrier: ReadBarrier
+    headers: ResponseHeaders
+    standby: StandbyControl
+    admission: Admission
+    scheduler: Scheduler
+    name: str
+    change_readers: ChangeReaders = field(default_factory=ChangeReaders)
 
-def _find_write_obstacle(host: Host) -> str:
-    alarms = host.machine.alarms
-    if alarms.is_stopped:
-        return STOP_LEFT if host.standby.phase in (Phase.COPYING, Phase.FOLLOWING) else STOPPED
-    if alarms.is_corrupt:
-        return DAMAGED
-    if alarms.is_full:
-        return QUOTA_FULL
-    is_primary = host.standby.phase == Phase.PRIMARY  # a standby's progress tells of disks
-    return DISK_FULL.format(host.name) if is_primary and Mode.DISK_FULL in host.mode else ""
+    def _propose(self, call: Call, command: StandbyCommand) -> None:
+        """Replicate a command, once all members understand it."""
+        if self.consensus.membership.level < STANDBYS:
+            is_beginning = (
+                self.standby.state.phase == Phase.COPYING
+            )  # not all members have started
+            raise (COPY_INCOMPLETE if is_beginning else NOT_CAPABLE).copy()
+        data = encode_standby(command)
+        if call.identity is None:  # the log takes it for a member's own; but auth may be on by now
+            self.barrier.confirm_rights(call, partial(self.proposer.propose, call, data))
+        else:
+            self.proposer.propose(call, data)
 
+    def _find_write_obstacle(self) -> str:
+        alarms = self.machine.alarms
+        if alarms.is_stopped:
+            return (
+                STOP_LEFT
+                if self.standby.state.phase in (Phase.COPYING, Phase.FOLLOWING)
+                else STOPPED
+            )
+        if alarms.is_corrupt:
+            return DAMAGED
+        if alarms.is_full:
+            return QUOTA_FULL
+        is_primary = (
+            self.standby.state.phase == Phase.PRIMARY
+        )  # a standby's progress tells of disks
+        return (
+            DISK_FULL.format(self.name)
+            if is_primary and Mode.DISK_FULL in self.admission.mode
+            else ""
+        )
 
-def status(host: Host, call: Call, data: bytes) -> None:
-    """What this member knows."""
-    # The level that this raises never falls again: with users switched on it is root's to raise.
-    is_root = not host.machine.auth.enabled or (
-        isinstance(call, GuardedCall) and call.is_from_root()
-    )
-    if decode_request(StandbyStatusRequest, data).is_standby and is_root:
-        host.expect_standby()
-    state, progress = host.standby, host.following_progress()
-    answer = StandbyStatusResponse(
-        make_header(host),
-        Phase(state.phase).name.lower().replace("_", "-"),
-        state.other,
-        state.promoted_at,
-        successor_id=state.source_id if state.phase == Phase.RETIRED else 0,
-        hand_over=state.number if state.phase == Phase.RETIRED else 0,
-        write_obstacle=_find_write_obstacle(host),
-    )
-    if progress is not None:
-        answer.is_reader, answer.is_promoting = True, progress.is_promoting
-        answer.source_revision, answer.error = progress.source_revision, progress.error
-        answer.lag_ms = int(progress.lag_s * 1000)
-    call.ok(encode(answer))
+    def status(self, call: Call, data: bytes) -> None:
+        # The level that this raises never falls again: with users switched on it is root's to raise.
+        is_root = not self.machine.auth.enabled or (
+            isinstance(call, GuardedCall) and call.is_from_root()
+        )
+        if decode_request(StandbyStatusRequest, data).is_standby and is_root:
+            self.consensus.expect_standby()
+        state, progress = self.standby.state, self.standby.report()
+        answer = StandbyStatusResponse(
+            self.headers.make(),
+            Phase(state.phase).name.lower().replace("_", "-"),
+            state.other,
+            state.promoted_at,
+            successor_id=state.source_id if state.phase == Phase.RETIRED else 0,
+            hand_over=state.number if state.phase == Phase.RETIRED else 0,
+            write_obstacle=self._find_write_obstacle(),
+        )
+        if progress is not None:
+            answer.is_reader, answer.is_promoting = True, progress.is_promoting
+            answer.source_revision, answer.error = progress.source_revision, progress.error
+            answer.lag_ms = int(progress.lag_s * 1000)
+        call.ok(encode(answer))
 
+    def changes(self, call: Call, data: bytes) -> None:
+        """Return the stored rows from a revision on, which is cheaper than a watch. Waits up to a second."""
+        start_revision = decode_request(ChangesRequest, data).start_revision
+        self.change_readers.note(start_revision)
+        self.scheduler.call_later(
+            GATHER_S, partial(self._answer_changes, call, start_revision, GATHERS_MAX)
+        )
 
-def changes(host: Host, call: Call, data: bytes) -> None:
-    """All changes from a revision on, as rows.
+    def _answer_changes(self, call: Call, start_revision: int, waits: int) -> None:
+        kv = self.machine.kv
+        if kv.refusal is not None:
+            call.fail(kv.refusal)
+        elif is_unidentified(self.machine, call):
+            call.fail(AUTH_OLD_REVISION)
+        elif start_revision > kv.revision and waits:
+            later = partial(self._answer_changes, call, start_revision, waits - 1)
+            self.scheduler.call_later(GATHER_S, later)
+        elif start_revision > kv.revision and self.consensus.leader_id == NO_MEMBER:
+            call.fail(NO_LEADER)  # this member may be cut off: the caller goes to another one
+        else:
+            self._send_changes(call, start_revision)
 
-    This costs a fraction of what a watch does: they are gathered for a moment, and sent as they are
-    stored. Without any, the answer comes after a second.
-    """
-    start_revision = decode_request(ChangesRequest, data).start_revision
-    host.change_readers.note(start_revision)
-    host.call_later(GATHER_S, partial(_answer_changes, host, call, start_revision, GATHERS_MAX))
+    def _send_changes(self, call: Call, start_revision: int) -> None:
+        machine = self.machine
+        if machine.feed is None:
+            machine.feed = Feed(machine.kv.revision)
+        pieces = machine.feed.read(start_revision, limits.CHANGES_BYTES)
+        if pieces:
+            next_revision = machine.feed.find_next(start_revision, len(pieces))
+        else:  # the feed may have what is compacted, the store has not
+            if start_revision < machine.kv.compact_revision:
+                call.fail(COMPACTED)
+                return
+            rows = _take_revisions(machine.kv.history(start_revision))
+            pieces = [encode_rows(rows)]
+            next_revision = revision_of(rows[-1]) + 1 if rows else start_revision
+        self.change_readers.note_answer(start_revision, next_revision)
+        size = sum(map(len, pieces))
+        state = machine.standby
+        is_settled = state.phase in (
+            Phase.PRIMARY,
+            Phase.FOLLOWING,
+        )  # else the number is no copy's
+        answer = ChangesResponse(
+            self.headers.make(), copy_number=state.number + 1 if is_settled else 0
+        )
+        head = encode(answer) + b"\x12" + encode_varint(size)
+        writer = call.begin(len(head) + size)
+        if writer is not None:  # else the call is repeated
+            for piece in (head, *pieces):
+                writer.send(piece)
+            writer.finish()
 
-
-def _answer_changes(host: Host, call: Call, start_revision: int, waits: int) -> None:
-    kv = host.machine.kv
-    if kv.refusal is not None:
-        call.fail(kv.refusal)
-    elif is_unidentified(host, call):
-        call.fail(AUTH_OLD_REVISION)
-    elif start_revision > kv.revision and waits:
-        later = partial(_answer_changes, host, call, start_revision, waits - 1)
-        host.call_later(GATHER_S, later)
-    elif start_revision > kv.revision and host.leader_id == NO_MEMBER:
-        call.fail(NO_LEADER)  # this member may be cut off: the caller goes to another one
-    else:
-        _send_changes(host, call, start_revision)
-
-
-def _send_changes(host: Host, call: Call, start_revision: int) -> None:
-    machine = host.machine
-    if machine.feed is None:
-        machine.feed = Feed(machine.kv.revision)
-    pieces = machine.feed.read(start_revision, limits.CHANGES_BYTES)
-    if pieces:
-        next_revision = machine.feed.find_next(start_revision, len(pieces))
-    else:  # the feed may have what is compacted, the store has not
-        if start_revision < machine.kv.compact_revision:
-            call.fail(COMPACTED)
+    def grants(self, call: Call, data: bytes) -> None:
+        """Return the granted TTLs of leases. They belong to the changes, so a retired cluster serves them too."""
+        asked, machine = decode_request(GrantsRequest, data).leases, self.machine
+        if machine.kv.refusal is not None:
+            call.fail(machine.kv.refusal)
             return
-        rows = _take_revisions(machine.kv.history(start_revision))
-        pieces = [encode_rows(rows)]
-        next_revision = revision_of(rows[-1]) + 1 if rows else start_revision
-    host.change_readers.note_answer(start_revision, next_revision)
-    size = sum(map(len, pieces))
-    state = machine.standby
-    is_settled = state.phase in (Phase.PRIMARY, Phase.FOLLOWING)  # else the number is no copy's
-    answer = ChangesResponse(make_header(host), copy_number=state.number + 1 if is_settled else 0)
-    head = encode(answer) + b"\x12" + encode_varint(size)
-    writer = call.begin(len(head) + size)
-    if writer is not None:  # else the call is repeated
-        for piece in (head, *pieces):
-            writer.send(piece)
-        writer.finish()
+        found = map(machine.lessor.leases.get, asked)
+        seconds = [lease.granted_s if lease is not None else 0 for lease in found]
+        call.ok(encode(GrantsResponse(self.headers.make(), seconds)))
+
+    def users(self, call: Call, data: bytes) -> None:
+        """All users and roles. This saves a standby the download of a snapshot."""
+        decode_request(UsersRequest, data)
+        if (refusal := self.machine.kv.refusal) is not None:  # a standby that is being filled
+            raise refusal.copy()
+        rows = [KeyValue(key, value=row) for key, row in self.machine.auth.rows()]
+        call.ok(encode(UsersResponse(self.headers.make(), rows)))
+
+    def _switch_over(self, call: Call, answer: Callable[[float], None], *, dry_run: bool) -> None:
+        """Run a planned promotion, and pass the length of its pause to ``answer``."""
+
+        def done(result: ApiError | float) -> None:
+            if isinstance(result, ApiError):
+                call.fail(result)
+            else:
+                answer(result)
+
+        self.barrier.confirm_rights(
+            call, partial(self.standby.switch_over, done, is_rehearsal=dry_run)
+        )
+
+    def promote(self, call: Call, data: bytes) -> None:
+        """Let this standby take writes, after its primary has stopped, or at once."""
+        request = decode_request(PromoteRequest, data)
+
+        def answer(pause_s: float) -> None:
+            revision = 0 if request.dry_run else self.machine.standby.promoted_at
+            pause_us = int(pause_s * 1e6)
+            call.ok(
+                encode(PromoteResponse(self.headers.make(), revision, pause_us, request.dry_run))
+            )
+
+        if not request.force:
+            self._switch_over(call, answer, dry_run=request.dry_run)
+        elif request.dry_run:
+            raise FORCED_DRY_RUN.copy()
+        else:
+            command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
+            self._propose(InterceptedCall(call, lambda _: answer(0)), command)
+
+    def rehearse(self, call: Call, data: bytes) -> None:
+        """Run the checks of a promotion, and estimate its pause."""
+        decode_request(RehearseRequest, data)
+
+        def answer(pause_s: float) -> None:
+            auth, progress = self.machine.auth, self.standby.report()
+            behind = max(progress.source_revision - self.machine.kv.revision, 0) if progress else 0
+            found = int(pause_s * 1e6), behind, len(auth.users), auth.enabled
+            call.ok(encode(RehearseResponse(self.headers.make(), *found)))
+
+        self._switch_over(call, answer, dry_run=True)
+
+    def _has_ending_lease(self) -> bool:
+        """A successor would give it its full time again, with only the rest of its keys."""
+        return any(lease.is_ending for lease in self.machine.lessor.leases.values())
+
+    def hand_over(self, call: Call, data: bytes) -> None:
+        """Stop taking writes, and respond with the final revision."""
+        request = decode_request(HandOverRequest, data)
+        if self.machine.standby.phase == Phase.PRIMARY and self._has_ending_lease():
+            raise LEASE_ENDING.copy()
+
+        def answer(_: bytes) -> None:
+            # Not the command's result: others of the same entry may have followed, also another standby's,
+            # whose handing over has the same number.
+            revision, state = self.machine.kv.revision, self.machine.standby
+            if (state.other, state.source_id) != (request.successor, request.successor_id):
+                call.fail(OVERTAKEN.copy())
+                return
+            if self._has_ending_lease():  # it expired while the command was under way
+                refused = InterceptedCall(call, lambda _: call.fail(LEASE_ENDING.copy()))
+                self._propose(refused, StandbyCommand(StandbyOp.GO_ON, state.number))
+                return
+            call.ok(encode(HandOverResponse(self.headers.make(), revision, state.number)))
+
+        command = StandbyCommand(
+            StandbyOp.HAND_OVER, other=request.successor, source_id=request.successor_id
+        )
+        self._propose(InterceptedCall(call, answer), command)
+
+    def retire(self, call: Call, data: bytes) -> None:
+        """Retire for good, or resume after an abandoned handover."""
+        request = decode_request(RetireRequest, data)
+        op = StandbyOp.GO_ON if request.go_on else StandbyOp.RETIRE
+        command = StandbyCommand(op, request.number, is_forced=not request.number)
+        done = InterceptedCall(
+            call, lambda _: call.ok(encode(RetireResponse(self.headers.make())))
+        )
+        self._propose(done, command)
 
 
 def _take_revisions(history: Iterator[Row]) -> list[Row]:
@@ -202,110 +327,3 @@ def _take_revisions(history: Iterator[Row]) -> list[Row]:
         rows.append(row)
         size += len(row[1])
     return rows
-
-
-def grants(host: Host, call: Call, data: bytes) -> None:
-    """What leases were granted for, as this member has it.
-
-    That belongs to the changes that name them, so a cluster also tells after it has retired.
-    """
-    asked, machine = decode_request(GrantsRequest, data).leases, host.machine
-    if machine.kv.refusal is not None:
-        call.fail(machine.kv.refusal)
-        return
-    found = map(machine.lessor.leases.get, asked)
-    seconds = [lease.granted_s if lease is not None else 0 for lease in found]
-    call.ok(encode(GrantsResponse(make_header(host), seconds)))
-
-
-def users(host: Host, call: Call, data: bytes) -> None:
-    """All users and roles. This saves a standby the download of a snapshot."""
-    decode_request(UsersRequest, data)
-    if (refusal := host.machine.kv.refusal) is not None:  # a standby that is being filled
-        raise refusal.copy()
-    rows = [KeyValue(key, value=row) for key, row in host.machine.auth.rows()]
-    call.ok(encode(UsersResponse(make_header(host), rows)))
-
-
-def _switch_over(
-    host: Host, call: Call, answer: Callable[[float], None], *, dry_run: bool
-) -> None:
-    """Run a planned promotion, and pass the length of its pause to ``answer``."""
-
-    def done(result: ApiError | float) -> None:
-        if isinstance(result, ApiError):
-            call.fail(result)
-        else:
-            answer(result)
-
-    confirm_rights(host, call, partial(host.switch_over, done, is_rehearsal=dry_run))
-
-
-def promote(host: Host, call: Call, data: bytes) -> None:
-    """Let this standby take writes, after its primary has stopped, or at once."""
-    request = decode_request(PromoteRequest, data)
-
-    def answer(pause_s: float) -> None:
-        revision = 0 if request.dry_run else host.machine.standby.promoted_at
-        pause_us = int(pause_s * 1e6)
-        call.ok(encode(PromoteResponse(make_header(host), revision, pause_us, request.dry_run)))
-
-    if not request.force:
-        _switch_over(host, call, answer, dry_run=request.dry_run)
-    elif request.dry_run:
-        raise FORCED_DRY_RUN.copy()
-    else:
-        command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
-        _propose(host, AlteredCall(call, lambda _: answer(0)), command)
-
-
-def rehearse(host: Host, call: Call, data: bytes) -> None:
-    """Do all of a promotion that changes nothing, and tell how it would go."""
-    decode_request(RehearseRequest, data)
-
-    def answer(pause_s: float) -> None:
-        auth, progress = host.machine.auth, host.following_progress()
-        behind = max(progress.source_revision - host.machine.kv.revision, 0) if progress else 0
-        found = int(pause_s * 1e6), behind, len(auth.users), auth.enabled
-        call.ok(encode(RehearseResponse(make_header(host), *found)))
-
-    _switch_over(host, call, answer, dry_run=True)
-
-
-def _has_ending_lease(host: Host) -> bool:
-    """A successor would give it its full time again, with only the rest of its keys."""
-    return any(lease.is_ending for lease in host.machine.lessor.leases.values())
-
-
-def hand_over(host: Host, call: Call, data: bytes) -> None:
-    """Take no more writes; what is answered here is all that there will be."""
-    request = decode_request(HandOverRequest, data)
-    if host.machine.standby.phase == Phase.PRIMARY and _has_ending_lease(host):
-        raise LEASE_ENDING.copy()
-
-    def answer(_: bytes) -> None:
-        # Not the command's result: others of the same entry may have followed, also another standby's,
-        # whose handing over has the same number.
-        revision, state = host.machine.kv.revision, host.machine.standby
-        if (state.other, state.source_id) != (request.successor, request.successor_id):
-            call.fail(OVERTAKEN.copy())
-            return
-        if _has_ending_lease(host):  # it expired while the command was under way
-            refused = AlteredCall(call, lambda _: call.fail(LEASE_ENDING.copy()))
-            _propose(host, refused, StandbyCommand(StandbyOp.GO_ON, state.number))
-            return
-        call.ok(encode(HandOverResponse(make_header(host), revision, state.number)))
-
-    command = StandbyCommand(
-        StandbyOp.HAND_OVER, other=request.successor, source_id=request.successor_id
-    )
-    _propose(host, AlteredCall(call, answer), command)
-
-
-def retire(host: Host, call: Call, data: bytes) -> None:
-    """Never take writes again; or go on, because nothing came of the handing over."""
-    request = decode_request(RetireRequest, data)
-    op = StandbyOp.GO_ON if request.go_on else StandbyOp.RETIRE
-    command = StandbyCommand(op, request.number, is_forced=not request.number)
-    done = AlteredCall(call, lambda _: call.ok(encode(RetireResponse(make_header(host)))))
-    _propose(host, done, command)

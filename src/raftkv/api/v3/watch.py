@@ -2,45 +2,29 @@
 
 A watch is either up to date (known to the hub, served as changes are applied) or catching up (reads
 history in slices, no more than its client takes). A client that does not read falls back to
-catching up, so that its memory here is bounded by ``PENDING_BYTES_MAX``.
+catching up, so that its memory here is bounded by ``limits.WATCH_PENDING_BYTES``.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import field
 from itertools import count, islice
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import (
-    COMPACTED,
-    PERMISSION_DENIED,
-    ApiError,
-    Code,
-    RequestError,
-)
+from etcdwire.data_classes import changeable
+from etcdwire.errors import COMPACTED, PERMISSION_DENIED, ApiError, Code, RequestError
 from etcdwire.http import grpc
 from etcdwire.messages import WatchFilter
 from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
-from raftkv.api.access import (
-    PERHAPS_OUTDATED,
-    TOKEN_WAIT_S,
-    TOKEN_WAITS_MAX,
-    Caller,
-    identify,
-    is_token_ahead,
-    when_caught_up,
-)
-from raftkv.api.calls import (
-    OutStream,
-    StreamHandler,
-    find_stale_refusal,
-    has_confirmed_history,
-    make_header,
-    when_current,
-)
-from raftkv.api.host import Host
+from raftkv.api.access import PERHAPS_OUTDATED, TOKEN_WAIT_S, TOKEN_WAITS_MAX, Authorizer, Caller
+from raftkv.api.barrier import ReadBarrier, find_stale_refusal
+from raftkv.api.calls import OutStream, StreamHandler
+from raftkv.api.headers import ResponseHeaders
+from raftkv.api.scheduler import Scheduler
+from raftkv.replica.state.machine import Machine
 from raftkv.watch.cohort import Cohort
 from raftkv.watch.hub import Delivery, Interest, Watcher
 
@@ -63,13 +47,35 @@ _Place = tuple[Interest, int]
 """What is watched, and the first revision that is missed."""
 
 
-class Answers:
-    """Events as all watches with one interest get them."""
+@changeable
+class WatchService:
+    """Owns the open Watch streams."""
+
+    machine: Machine
+    barrier: ReadBarrier
+    authorizer: Authorizer
+    headers: ResponseHeaders
+    scheduler: Scheduler
+    streams: set[WatchStream] = field(default_factory=set)
+
+    def list_needed_revisions(self, compacted: int) -> list[int]:
+        """Return the revisions from which lagging watches continue."""
+        return [revision for stream in self.streams for revision in stream.list_needed(compacted)]
+
+    def notify_progress(self) -> None:
+        for stream in list(self.streams):
+            stream.notify_progress()
+
+
+class EncodedEvents:
+    """The responses that all watches with the same interest share."""
 
     __slots__ = ("bodies", "framed", "header", "size_bytes")
 
-    def __init__(self, host: Host, interest: Interest, revision: int, events: list[bytes]) -> None:
-        self.header = host.headers.encode(revision, host.term)
+    def __init__(
+        self, headers: ResponseHeaders, interest: Interest, revision: int, events: list[bytes]
+    ) -> None:
+        self.header = headers.encode(revision)
         is_cut = interest.fragment and len(events) > 1
         pieces = [b"".join(piece) for piece in (_fragments(events) if is_cut else [events])]
         self.bodies = [b"\x38\x01" + piece for piece in pieces[:-1]] + pieces[-1:]
@@ -81,21 +87,21 @@ class Answers:
 class WatchStream(StreamHandler):
     """One Watch call: its watches and their ids."""
 
-    def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
-        self._host = host
+    def __init__(self, service: WatchService, stream: OutStream, caller: Caller) -> None:
+        self._service = service
         self._stream = stream
         self._caller = caller
         self._served: set[int] = set()
         """Watches that were sent events since the last round of progress notices."""
         self._names: dict[int, str] = {}
         """Watch id to the user that it was opened for; absent where auth was off."""
-        self._early: deque[m.WatchRequest] = deque()
+        self._deferred: deque[m.WatchRequest] = deque()
         """Requests that wait because this member may not have applied their login or right yet."""
-        self._early_waits = 0
+        self._login_waits = 0
         self._is_waiting = False
         self._is_caught_up = False
         """Whether the next request was refused before, and this member asked for news since."""
-        host.watch_streams.add(self)
+        service.streams.add(self)
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
         self._cohorts: dict[_Place, Cohort] = {}
@@ -106,8 +112,8 @@ class WatchStream(StreamHandler):
 
     @property
     def pending_count(self) -> int:
-        """Events that watches of this call have yet to get; of what was not read, revisions."""
-        latest = self._host.machine.kv.revision
+        """The number of undelivered events. A revision that is not read yet counts as one."""
+        latest = self._service.machine.kv.revision
         return sum(
             len(cohort.watchers) * (len(cohort.events) + max(latest + 1 - cohort.next_revision, 0))
             for cohort in self._cohorts.values()
@@ -121,38 +127,37 @@ class WatchStream(StreamHandler):
     # --- requests ---------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """One WatchRequest."""
         request = decode_request(m.WatchRequest, data)
         if self._is_waiting:
-            self._early.append(request)
-        elif self._is_early():
-            self._early.append(request)
+            self._deferred.append(request)
+        elif self._awaits_login():
+            self._deferred.append(request)
             self._is_waiting = True
-            self._host.call_later(TOKEN_WAIT_S, self._receive_early)
+            self._service.scheduler.call_later(TOKEN_WAIT_S, self._poll_login)
         else:
             self._handle(request)
 
-    def _is_early(self) -> bool:
+    def _awaits_login(self) -> bool:
         return (
-            self._host.machine.auth.enabled
-            and self._early_waits < TOKEN_WAITS_MAX
-            and is_token_ahead(self._host, self._caller)
+            self._service.machine.auth.enabled
+            and self._login_waits < TOKEN_WAITS_MAX
+            and self._service.authorizer.is_token_ahead(self._caller)
         )
 
-    def _receive_early(self) -> None:
-        self._early_waits += 1
-        if self._is_early():
-            self._host.call_later(TOKEN_WAIT_S, self._receive_early)
+    def _poll_login(self) -> None:
+        self._login_waits += 1
+        if self._awaits_login():
+            self._service.scheduler.call_later(TOKEN_WAIT_S, self._poll_login)
         else:
-            self._go_on()
+            self._resume()
 
-    def _go_on(self) -> None:
-        if self._host.machine.hub.has_deliveries:  # for watches that the next request may end
-            self._host.call_later(0, self._go_on)
+    def _resume(self) -> None:
+        if self._service.machine.hub.has_deliveries:  # for watches that the next request may end
+            self._service.scheduler.call_later(0, self._resume)
             return
         self._is_waiting = False
-        while self._early and not self._is_waiting and self._stream.is_open:
-            self._handle(self._early.popleft())
+        while self._deferred and not self._is_waiting and self._stream.is_open:
+            self._handle(self._deferred.popleft())
 
     def _handle(self, request: m.WatchRequest) -> None:
         if request.create_request is not None:
@@ -163,31 +168,30 @@ class WatchStream(StreamHandler):
             self._progress()
 
     def close(self) -> None:
-        """The call ended."""
-        self._host.watch_streams.discard(self)
+        self._service.streams.discard(self)
         self._cohorts.clear()
         self._places.clear()
-        self._let_go()
+        self._remove_watchers()
 
-    def _let_go(self) -> None:
-        """Forget some watches at a time; what the others are still sent goes nowhere."""
-        watchers, hub = self._watchers, self._host.machine.hub
+    def _remove_watchers(self) -> None:
+        """Remove the watchers in slices. Events for the rest are dropped meanwhile."""
+        watchers, hub = self._watchers, self._service.machine.hub
         for _ in range(min(len(watchers), limits.LET_GO_AT_ONCE)):
             hub.remove(watchers.popitem()[1])
         if watchers:
-            self._host.call_later(0, self._let_go)
+            self._service.scheduler.call_later(0, self._remove_watchers)
 
     def _create(self, request: m.WatchCreateRequest) -> None:
         is_final, self._is_caught_up = self._is_caught_up, False
-        error = find_stale_refusal(self._host)
+        error = find_stale_refusal(self._service.machine)
         if error is not None:
             self._refuse_stale(request, error, is_final=is_final)
             return
-        if not (is_final or has_confirmed_history(self._host)):
-            self._put_off(request)
-            when_current(self._host, self._go_on, lambda _: self.leave(_UNCONFIRMED))
+        if not (is_final or self._service.barrier.has_confirmed_history()):
+            self._defer(request)
+            self._service.barrier.wait(self._resume, lambda _: self.leave(_UNCONFIRMED))
             return
-        revision = self._host.machine.kv.revision
+        revision = self._service.machine.kv.revision
         free_ids = (one for one in count(self._next_id) if one not in self._watchers)
         watch_id = request.watch_id or next(free_ids)
         key, range_end = request.key, request.range_end
@@ -206,8 +210,8 @@ class WatchStream(StreamHandler):
             return
         refusal = self._find_refusal(watch_id, key, range_end)
         if refusal in _PERHAPS_OUTDATED and not is_final:
-            self._put_off(request)
-            when_caught_up(self._host, self._go_on)
+            self._defer(request)
+            self._service.barrier.catch_up(self._resume)
             return
         if refusal:
             self._refuse(refusal)
@@ -235,30 +239,30 @@ class WatchStream(StreamHandler):
         if watcher.next_revision <= revision:
             self.catch_up_later(watcher)
         else:
-            self._host.machine.hub.add(watcher)
+            self._service.machine.hub.add(watcher)
 
-    def _put_off(self, request: m.WatchCreateRequest) -> None:
-        """Let a request, and all that follow, wait for ``_go_on``."""
-        self._early.appendleft(m.WatchRequest(create_request=request))
+    def _defer(self, request: m.WatchCreateRequest) -> None:
+        """Let a request, and all that follow, wait for ``_resume``."""
+        self._deferred.appendleft(m.WatchRequest(create_request=request))
         self._is_waiting = self._is_caught_up = True
 
     def _refuse_stale(
         self, request: m.WatchCreateRequest, error: ApiError, *, is_final: bool
     ) -> None:
-        """A retirement may be over, and a client that hears of one asks no other member."""
+        """Catch up first: the retirement may be over, and a refused client tries no other member."""
         if error.code == Code.UNAVAILABLE or is_final:
             self._stream.finish(error)
         else:
-            self._put_off(request)
-            when_current(self._host, self._go_on, self._stream.finish)
+            self._defer(request)
+            self._service.barrier.wait(self._resume, self._stream.finish)
 
     def _find_refusal(self, watch_id: int, key: bytes, range_end: bytes) -> str:
         """Why the caller may not watch this range; empty when it may."""
-        host = self._host
-        if not host.machine.auth.enabled:
+        service = self._service
+        if not service.machine.auth.enabled:
             return ""
         try:
-            identity = identify(host, self._caller)
+            identity = service.authorizer.identify(self._caller)
         except RequestError as error:
             return error.go_text
         if not identity.rights.may_read(key, range_end):
@@ -274,7 +278,7 @@ class WatchStream(StreamHandler):
                 and watch_id not in self._served
                 and self._is_up_to_date(watcher)
             ):
-                self._send(m.WatchResponse(make_header(self._host), watch_id))
+                self._send(m.WatchResponse(self._service.headers.make(), watch_id))
         self._served.clear()
 
     def _is_up_to_date(self, watcher: Watcher) -> bool:
@@ -283,7 +287,7 @@ class WatchStream(StreamHandler):
         A watch that begins at a later revision was not: its client saw more on another member, and
         a notification would take it back.
         """
-        machine = self._host.machine
+        machine = self._service.machine
         return (
             watcher.watch_id not in self._places
             and watcher.start_revision <= machine.kv.revision
@@ -291,7 +295,6 @@ class WatchStream(StreamHandler):
         )
 
     def leave(self, error: ApiError) -> None:
-        """See ``host.Listener``."""
         self._stream.finish(error)
 
     def recheck(self) -> None:
@@ -299,7 +302,7 @@ class WatchStream(StreamHandler):
 
         A watch outlives the token that opened it, but not the right.
         """
-        auth = self._host.machine.auth
+        auth = self._service.machine.auth
         if not auth.enabled:
             return
         for watch_id, watcher in list(self._watchers.items()):
@@ -311,17 +314,17 @@ class WatchStream(StreamHandler):
     def _drop(self, watcher: Watcher) -> None:
         self._watchers.pop(watcher.watch_id, None)
         self._names.pop(watcher.watch_id, None)
-        self._host.machine.hub.remove(watcher)
+        self._service.machine.hub.remove(watcher)
         self._leave_cohort(watcher)
 
     def _refuse(self, reason: str) -> None:
-        header = make_header(self._host)
+        header = self._service.headers.make()
         self._send(m.WatchResponse(header, -1, created=True, canceled=True, cancel_reason=reason))
 
     def _end(self, watcher: Watcher, reason: str = "", compacted: int = 0) -> None:
         """Cancel a watch that its client still wants, and say why."""
         self._drop(watcher)
-        response = m.WatchResponse(make_header(self._host), watcher.watch_id, canceled=True)
+        response = m.WatchResponse(self._service.headers.make(), watcher.watch_id, canceled=True)
         response.cancel_reason, response.compact_revision = reason, compacted
         self._send(response)
 
@@ -334,15 +337,15 @@ class WatchStream(StreamHandler):
 
     def _progress(self) -> None:
         """Answer how far all watches of this stream are; as in etcd not while one is behind."""
-        if self._host.machine.hub.has_deliveries:
-            self._host.call_later(0, self._progress)
+        if self._service.machine.hub.has_deliveries:
+            self._service.scheduler.call_later(0, self._progress)
         elif self._watchers and all(map(self._is_up_to_date, self._watchers.values())):
-            self._send(m.WatchResponse(make_header(self._host), -1))
+            self._send(m.WatchResponse(self._service.headers.make(), -1))
 
     def _confirm(self, watch_id: int, flag: bytes) -> None:
-        """Say that a watch was created or canceled; encoding by the tables takes as long as that."""
-        host = self._host
-        header = host.headers.encode(host.machine.kv.revision, host.term)
+        """Confirm a creation or cancellation. The general encoder would double its cost."""
+        service = self._service
+        header = service.headers.encode()
         self._stream.send(header + (b"\x10" + encode_varint(watch_id) if watch_id else b"") + flag)
 
     def _send(self, response: m.WatchResponse) -> None:
@@ -358,9 +361,11 @@ class WatchStream(StreamHandler):
             if not watch_ids:
                 return
         interest = delivery.interest
-        answers: Answers | None = delivery.answers
+        answers: EncodedEvents | None = delivery.answers
         if answers is None:
-            answers = Answers(self._host, interest, delivery.revision, delivery.events)
+            answers = EncodedEvents(
+                self._service.headers, interest, delivery.revision, delivery.events
+            )
             delivery.answers = answers
         # As nearly all clients watch; but nothing may overtake what a watch that is behind has missed.
         if watch_ids == _ONE and len(answers.bodies) == 1 and not self._places:
@@ -371,18 +376,20 @@ class WatchStream(StreamHandler):
                 return
             served = 1
         else:
-            served = self._tell(interest, watch_ids, answers)
+            served = self._send_events(interest, watch_ids, answers)
             if self._stream.pending_bytes() <= limits.WATCH_PENDING_BYTES:
                 return
         for number, watch_id in enumerate(watch_ids):
             watcher = self._watchers.get(watch_id)
             if watcher is not None:
-                self._host.machine.hub.remove(watcher)
+                self._service.machine.hub.remove(watcher)
                 if number >= served:
                     watcher.next_revision = min(watcher.next_revision, delivery.first_revision)
                 self.catch_up_later(watcher)
 
-    def _tell(self, interest: Interest, watch_ids: list[int], answers: Answers) -> int:
+    def _send_events(
+        self, interest: Interest, watch_ids: list[int], answers: EncodedEvents
+    ) -> int:
         """Send events to watches, while the client takes them; return how many got them."""
         step = max(min(limits.TOLD_TOGETHER_BYTES // answers.size_bytes, limits.TOLD_TOGETHER), 1)
         served = 0
@@ -415,18 +422,18 @@ class WatchStream(StreamHandler):
         self._places[watcher.watch_id] = place
         if not self._scheduled:
             self._scheduled = True
-            self._line_up()
+            self._schedule_catch_up()
 
-    def _line_up(self) -> None:
-        self._host.catch_ups.add(self._catch_up)
+    def _schedule_catch_up(self) -> None:
+        self._service.scheduler.catch_ups.add(self._catch_up)
 
     def _catch_up(self) -> bool:
-        """Read on for the first cohort; the next one's turn comes with its answer."""
+        """Read one slice of history for the first cohort."""
         if not self._stream.is_open or not self._cohorts:
             self._scheduled = False
             return False
         if self._stream.pending_bytes() > limits.WATCH_PENDING_BYTES // 2:
-            self._host.call_later(CATCH_UP_RETRY_S, self._line_up)
+            self._service.scheduler.call_later(CATCH_UP_RETRY_S, self._schedule_catch_up)
             return False
         try:
             self._advance(next(iter(self._cohorts.values())))
@@ -437,20 +444,22 @@ class WatchStream(StreamHandler):
         return self._scheduled
 
     def _advance(self, cohort: Cohort) -> None:
-        machine = self._host.machine
+        machine = self._service.machine
         if not cohort.is_read and not cohort.read_slice(machine.kv, machine.hub):
             self._end_compacted(cohort)
         elif cohort.is_read:
             self._release(cohort)
 
     def _release(self, cohort: Cohort) -> None:
-        """Send a cohort what it missed; its watches go their ways then."""
-        machine = self._host.machine
+        """Send a cohort the events that it missed, and dissolve it."""
+        machine = self._service.machine
         watch_ids = list(islice(cohort.watchers, limits.TOLD_TOGETHER))
         if cohort.events:
             # As in etcd the header names the store's revision, though more events may follow.
-            answers = Answers(self._host, cohort.interest, machine.kv.revision, cohort.events)
-            served = self._tell(cohort.interest, watch_ids, answers)
+            answers = EncodedEvents(
+                self._service.headers, cohort.interest, machine.kv.revision, cohort.events
+            )
+            served = self._send_events(cohort.interest, watch_ids, answers)
             watch_ids = watch_ids[:served]
         for watch_id in watch_ids:
             watcher = cohort.watchers[watch_id]
@@ -472,8 +481,7 @@ class WatchStream(StreamHandler):
                 del self._cohorts[place]
 
     def _end_compacted(self, cohort: Cohort) -> None:
-        """Tell watches that what they miss is gone."""
-        compacted = self._host.machine.kv.compact_revision
+        compacted = self._service.machine.kv.compact_revision
         for watcher in list(cohort.watchers.values()):
             self._end(watcher, compacted=compacted)
 

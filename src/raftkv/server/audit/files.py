@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, cast
 
 from raftkv.api.audit.search import Range, count_dropped, count_shortened, find_changes
-from raftkv.api.host import AuditFound
+from raftkv.api.interfaces import AuditFound
 
 PIECE_BYTES: Final = 8 << 20
 """Looked through for one answer: in some 50 ms, or ten times that if all lines have to be parsed."""

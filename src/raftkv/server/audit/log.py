@@ -1,4 +1,4 @@
-"""The audit log: lines are made on the loop's thread, once a turn, and written by one that may wait.
+"""The audit log: lines are made on the loop's thread, and written by one that may wait.
 
 Both threads share one interpreter, so lines cost the same on either; but memory that two processors
 use costs more.
@@ -18,11 +18,10 @@ import stat
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from raftkv.api.audit.lines import AuditedRequest, AuditLines, EndedPut, dropped_line
+from raftkv.api.audit.lines import AuditedRequest, AuditLines, dropped_line
 from raftkv.log.segment import sync_directory
 from raftkv.server.audit.files import AuditFiles
 from raftkv.server.settings.audit_settings import AuditSettings
@@ -78,10 +77,6 @@ class AuditLog(threading.Thread):
         """None for a pipe, a device or an inherited descriptor: that is neither searched nor limited."""
         if not _INHERITED.fullmatch(self._path) and stat.S_ISREG(os.fstat(self._file).st_mode):
             self.files = AuditFiles(settings.file, self._count_unwritten)
-        self._call_soon: Callable[[Callable[[], None]], object] = lambda _: None
-        self._puts: list[EndedPut] = []
-        """Of this turn of the loop."""
-        self._puts_ended_s = 0.0
         self._waiting: deque[bytes] = deque()
         self._noted_bytes = self._refused = 0
         """Counted on the loop's thread."""
@@ -124,35 +119,12 @@ class AuditLog(threading.Thread):
             return os.pread(file.fileno(), 1, status.st_size - 1) != b"\n"
         return False
 
-    def begin(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
-        """Write from now on; ``call_soon`` is the loop's."""
-        self._call_soon = call_soon
-        self.start()
-
     def note(self, request: AuditedRequest) -> None:
         """Log a request soon, or count it as dropped."""
-        self._take_puts()
-        if self._has_room(1):
-            self._submit(self._lines.line(request))
-
-    def note_put(self, put: EndedPut) -> None:
-        """Log a write of one key with the others of this turn."""
-        if not self._puts:
-            self._puts_ended_s = time.time()
-            self._call_soon(self._take_puts)
-        self._puts.append(put)
-
-    def _take_puts(self) -> None:
-        puts, self._puts = self._puts, []
-        if puts and self._has_room(len(puts)):
-            self._submit(self._lines.lines_of_puts(puts, self._puts_ended_s))
-
-    def _has_room(self, count: int) -> bool:
-        """Whether so many requests can be logged; otherwise they are counted."""
         if self._noted_bytes - self._taken_bytes <= WAITING_BYTES_MAX:
-            return True
-        self._refused += count
-        return False
+            self._submit(self._lines.line(request))
+        else:
+            self._refused += 1
 
     def _submit(self, lines: str) -> None:
         data = lines.encode("utf-8", "backslashreplace")
@@ -179,7 +151,6 @@ class AuditLog(threading.Thread):
 
     def stop(self) -> None:
         """Write what waits, unless the disk keeps it."""
-        self._take_puts()
         self._is_stopping.set()
         self._has_work.set()
         self.join(STOP_TIMEOUT_S)

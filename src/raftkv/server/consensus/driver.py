@@ -9,14 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from itertools import repeat
+from typing import Final
 
 from raftkv.api.admission import NORMAL, Verdict, Write, judge
-from raftkv.api.audit.calls import audit_expired
-from raftkv.api.host import Host
+from raftkv.api.audit.calls import Auditor
+from raftkv.api.interfaces import Consensus
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.waiters import OwnWaiter, ReadyWaiter, ResultWaiter
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.effects import Effects, InstallSnapshot, Persist, Rejected, Rejection
@@ -32,60 +35,53 @@ from raftkv.replica.inputs import (
     TransferLeadership,
 )
 from raftkv.replica.leases import LeaseAsks, LeaseQuestion
+from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import Phase
 from raftkv.replica.step import Replica
 from raftkv.replication.standby import Standby
-from raftkv.server.chores import Chores, monotonic_ms
 from raftkv.server.consensus.notifications import (
     notify_answered,
     notify_applied,
+    notify_failed,
     notify_ready,
     notify_rejected,
     notify_replaced,
-    notify_waiters_v2,
-    notify_watchers,
 )
+from raftkv.server.consensus.subscribers import Subscribers
+from raftkv.server.consensus.transferee import choose_transferee
 from raftkv.server.disks import data_dir
+from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.held_writes import HeldWrites
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.disks.needs_repair import Reason, record_reason
-from raftkv.server.failures import notify_failed
 from raftkv.server.peers.peers import Peers
-from raftkv.server.process.steady_clock import boot_ns
+from raftkv.server.process.steady_clock import boot_ns, monotonic_ms
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
-from raftkv.values import NO_MEMBER, Index, MemberId, MembershipChange
+from raftkv.values import NO_MEMBER, Index, MemberId, Membership, MembershipChange, Term
 
 _LOG: Final = logging.getLogger("raftkv")
 
 
-class DriverHost(Host, Protocol):
-    """The parts of a member that a step's effects reach."""
-
-    config: Config
-    store: MemberStore
-    peers: Peers
-    chores: Chores
-    following: Standby
-    outbox: Outbox
-    stop: Callable[[str, int], None]
-
-    def note_leader(self) -> None:
-        """The term or the leader has changed."""
-
-    def fail(self, error: Exception) -> None:
-        """End the process: a step is half done."""
-
-
-class Driver:
-    """Gathers the replica's inputs, steps it, and carries out its effects."""
+class Driver(Consensus):
+    """Queues the replica's inputs, steps it, and carries out its effects."""
 
     def __init__(
-        self, host: DriverHost, replica: Replica, loop: asyncio.AbstractEventLoop
+        self,
+        config: Config,
+        opened: Opened,
+        replica: Replica,
+        loop: asyncio.AbstractEventLoop,
+        metrics: Metrics,
+        stop_process: Callable[[str, int], None],
     ) -> None:
-        self._host = host
-        self._replica = replica
-        self._loop = loop
+        self.config, self.loop, self.metrics = config, loop, metrics
+        self.stop_process = stop_process
+        self.cluster_id, self.member_id = opened.cluster_id, opened.member_id
+        self.status = replica.views
+        self.outbox = Outbox(loop)
+        self._replica, self._machine = replica, opened.machine
+        self._tick_due_s, self._leaderless_at_s = math.inf, 0.0
         self._level = replica.views.membership.level
         self._commands: list[bytes] = []
         self._waiters: list[object] = []
@@ -97,47 +93,94 @@ class Driver:
         """Proposals that wait for a leader, with their deadlines."""
         self._last_persisted = 0
         self._is_scheduled = False
-        self.is_stopping = False
+        self._is_stopping = False
+        if config.follow.endpoints:
+            self.expect_standby()
+
+    def connect(
+        self,
+        store: MemberStore,
+        peers: Peers,
+        standby: Standby,
+        subscribers: Subscribers,
+        auditor: Auditor,
+        on_first_leader: Callable[[], None],
+    ) -> None:
+        """Set the targets of the effects. They are built later, because they also feed the driver."""
+        self._store, self._peers, self._standby = store, peers, standby
+        self._subscribers, self._auditor = subscribers, auditor
+        self._on_first_leader = on_first_leader
+
+    @property
+    def term(self) -> Term:
+        return self.status.term
+
+    @property
+    def leader_id(self) -> MemberId:
+        return self.status.leader_id
+
+    @property
+    def membership(self) -> Membership:
+        return self.status.membership
+
+    @property
+    def was_recently_leaderless(self) -> bool:
+        now = self.loop.time()
+        is_recent = now < self._leaderless_at_s + self.config.election_ms / 1000
+        return is_recent or self._is_leaderless(now)
+
+    def _is_leaderless(self, now: float) -> bool:
+        has_stalled = now - self._tick_due_s > self.config.heartbeat_ms / 1000
+        return has_stalled or self.leader_id == NO_MEMBER
 
     # --- inputs -----------------------------------------------------------------------------
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
-        """Replicate a command; while there is no leader it waits for up to two elections."""
-        if self._replica.views.leader_id == NO_MEMBER:
-            deadline = self._loop.time() + 2 * self._host.config.election_ms / 1000
-            self._parked.append((deadline, command, waiter))
-            return
-        self._commands.append(command)
-        self._waiters.append(waiter)
-        if not self._is_scheduled:
-            self._is_scheduled = True
-            self._loop.call_soon(self._turn)
+        self.propose_all((command,), (waiter,))
 
     def propose_all(self, commands: Sequence[bytes], waiters: Sequence[ResultWaiter]) -> None:
-        """Replicate several commands; there has to be a leader."""
+        if self.status.leader_id == NO_MEMBER:
+            deadline = self.loop.time() + 2 * self.config.election_ms / 1000
+            self._parked += zip(repeat(deadline), commands, waiters)
+            return
         self._commands += commands
         self._waiters += waiters
         self._schedule()
 
     def read(self, waiter: ReadyWaiter) -> None:
-        """Answer after a read round."""
         self._reads.append(waiter)
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._loop.call_soon(self._turn)
+            self.loop.call_soon(self._turn)
 
     def ask_lease(self, kind: LeaseAsks, lease_id: int, waiter: ResultWaiter) -> None:
-        """Ask the leader; all questions of one turn share a round."""
         self._questions.append(LeaseQuestion(kind, lease_id, waiter))
         self._schedule()
 
     def change_membership(self, change: MembershipChange, waiter: ReadyWaiter) -> None:
-        """Propose a change."""
         self.feed(ProposeMembership(change, waiter))
 
     def transfer_leadership(self, to: MemberId, waiter: ReadyWaiter) -> None:
-        """Hand leadership over."""
         self.feed(TransferLeadership(to, waiter))
+
+    def expect_standby(self) -> None:
+        self._replica.needed_level = STANDBYS
+
+    def step_down(self, done: Callable[[], None]) -> None:
+        """Transfer leadership if a voter can take it. ``done`` runs within an election timeout."""
+        transferee = choose_transferee(self, self._peers)
+        if transferee == NO_MEMBER:
+            done()
+            return
+        waiter = OwnWaiter(done)
+        self.transfer_leadership(transferee, waiter)
+        self.loop.call_later(self.config.election_ms / 1000, waiter.finish)
+
+    def check_disk_space(self) -> None:
+        """Retry the writes that wait for space. A leader with a full disk steps down."""
+        is_newly_full, leads = self._store.watch_space(), self.leader_id == self.member_id
+        if leads and (self._store.begins_hand_over(self.loop.time()) or is_newly_full):
+            self.step_down(lambda: None)
 
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
@@ -161,8 +204,13 @@ class Driver:
             self._inputs.append(Persisted(persisted))
             self._turn()
 
-    def tick(self, now: float) -> None:
+    def tick(self) -> None:
         """Advance the replica's clock, and refuse the proposals that have waited too long."""
+        now = self.loop.time()
+        self.metrics.longest_lag_s = max(self.metrics.longest_lag_s, now - self._tick_due_s)
+        if self._is_leaderless(now):
+            self._leaderless_at_s = now
+        self._tick_due_s = now + self.config.heartbeat_ms / 1000
         self.feed(Tick(monotonic_ms()))
         self._refuse_overdue(now)
 
@@ -172,30 +220,35 @@ class Driver:
         while self._parked and self._parked[0][0] <= now:
             expired.append(self._parked.popleft()[2])
         if expired:
-            notify_failed(Rejected(expired, Rejection.NO_LEADER), self._host.metrics)
+            notify_failed(Rejected(expired, Rejection.NO_LEADER), self.metrics)
         if refused := self._held.take_refused(now):
-            notify_failed(Rejected(refused, Rejection.OVERLOADED), self._host.metrics)
+            notify_failed(Rejected(refused, Rejection.OVERLOADED), self.metrics)
 
     def stop(self) -> None:
-        """Take no more turns, and end the writes under way: only so they reach the audit log."""
-        self.is_stopping = True
+        """Take no more turns. Pending writes are rejected, so that they reach the audit log."""
+        self._is_stopping = True
         notify_rejected(self._replica.abandon_proposals())
+
+    def fail(self, error: Exception) -> None:
+        """End the process, because a step is half done."""
+        _LOG.error("a step failed", exc_info=error)
+        self.stop_process(f"{type(error).__name__}: {error}: files are kept as they are", 1)
 
     # --- the turn ---------------------------------------------------------------------------
 
     def _schedule(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._loop.call_soon(self._turn)
+            self.loop.call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Step the replica with everything that gathered, and carry out what it wants."""
+        """Step the replica with all queued inputs, and carry out the effects."""
         self._is_scheduled = False
-        if self.is_stopping:
+        if self._is_stopping:
             return
         inputs = self._take_inputs()
         began = time.monotonic()
-        replica, outbox = self._replica, self._host.outbox
+        replica, outbox = self._replica, self.outbox
         outbox.hold()
         try:
             while inputs or replica.has_deferred:
@@ -203,23 +256,23 @@ class Driver:
                 effects = replica.step_many(inputs, may_defer=bool(inputs), now_ms=now_ms)
                 inputs = self._carry_out(effects)
         except Exception as error:  # noqa: BLE001 - whatever it is, half a step is done
-            self._host.fail(error)
+            self.fail(error)
         finally:
             outbox.flush()
-        self._host.metrics.note_turn(time.monotonic() - began)
+        self.metrics.note_turn(time.monotonic() - began)
 
     def _take_inputs(self) -> list[Input]:
         inputs, self._inputs = self._inputs, []
-        stall = self._host.store.stall
+        stall = self._store.stall
         if stall is not NORMAL and judge(stall, Write.OTHER) is Verdict.HOLD:
-            now = self._loop.time()  # they are released at a later tick
+            now = self.loop.time()  # they are released at a later tick
             self._commands, self._waiters = self._held.hold(self._commands, self._waiters, now)
         elif self._held:
-            self._refuse_overdue(self._loop.time())
+            self._refuse_overdue(self.loop.time())
             self._commands, self._waiters = self._held.release(self._commands, self._waiters)
         if self._commands:
             # A standby's must not be passed on to a leader of whom these inputs bring the news.
-            at = len(inputs) if self._host.following.state.phase == Phase.PRIMARY else 0
+            at = len(inputs) if self._standby.state.phase == Phase.PRIMARY else 0
             inputs.insert(at, Propose(self._commands, self._waiters))
             self._commands, self._waiters = [], []
         if self._reads:
@@ -244,21 +297,20 @@ class Driver:
         7. Peers and leader are followed last, and then this member ends if it must: who asked for
            its removal has heard of it.
         """
-        host = self._host
-        host.following.await_copy()
+        self._standby.await_copy()
         follow: list[Input] = []
         answers_first = effects.replies and not effects.persist
         if effects.send and not answers_first:
-            host.peers.send(effects.send)  # followers sync while this member does
+            self._peers.send(effects.send)  # followers sync while this member does
         if effects.persist and not self._persist_inline(effects.persist, follow):
-            host.store.log.submit(effects.persist)
+            self._store.log.submit(effects.persist)
         if effects.late_results:
-            audit_expired(host.audit, *effects.late_results)
+            self._auditor.log_expired(*effects.late_results)
         for waiters, results in effects.replies:
             notify_applied(waiters, results)
         if effects.send and answers_first:  # clients wait for these, not for what is sent
-            host.outbox.flush()
-            host.peers.send(effects.send)
+            self.outbox.flush()
+            self._peers.send(effects.send)
         if effects.reads_ready:
             notify_ready(effects.reads_ready)
         if effects.membership_done:
@@ -266,27 +318,27 @@ class Driver:
         if effects.lease_answers:
             notify_answered(effects.lease_answers)
         for command in effects.propose:
-            self.propose(command, OwnWaiter(note=lambda one: audit_expired(host.audit, one)))
+            self.propose(command, OwnWaiter(note=self._auditor.log_expired))
         for rejection in effects.rejected:
-            notify_failed(rejection, host.metrics)
-        self._deliver()
+            notify_failed(rejection, self.metrics)
+        self._subscribers.deliver()
         if effects.trim_log_to is not None:
             self._trim(effects.trim_log_to, effects.keep_log_after)
         for read in effects.read_kept:
-            host.peers.kept_log.read(read)
+            self._peers.kept_log.read(read)
         for wanted in effects.send_snapshot:
-            host.peers.snapshots.send(wanted)
+            self._peers.snapshots.send(wanted)
         if effects.install_snapshot is not None:
             self._install(effects.install_snapshot)
         if effects.membership_changed:
-            host.peers.follow_membership()
+            self._peers.follow_membership()
             self._note_level()
         if effects.leadership_changed:
             self._note_leader()
         if effects.diverged_at:
             self._stop_diverged(effects)
         if effects.removed:
-            host.peers.leave()
+            self._peers.leave()
         return follow
 
     def _stop_diverged(self, effects: Effects) -> None:
@@ -295,62 +347,49 @@ class Driver:
             "its files are kept; remove it, add it again with an empty directory"
         )
         reason = Reason.OUTDATED if effects.is_outdated else Reason.DIVERGED
-        data_dir.mark_diverged(self._host.config, effects.diverged_at)
-        record_reason(self._host.store.files.member, reason, detail)
-        self._host.stop(detail, 1)
+        data_dir.mark_diverged(self.config, effects.diverged_at)
+        record_reason(self._store.files.member, reason, detail)
+        self.stop_process(detail, 1)
 
     def _trim(self, index: Index, needed_after: Index | None) -> None:
-        """Cut the log, and keep aside what a follower lacks: no more than the state itself takes."""
+        """Trim the log. Entries that a follower needs are kept aside, up to the store's size."""
         keep_bytes = 0
         if needed_after is not None:
-            keep_bytes = self._host.store.files.size_bytes()
+            keep_bytes = self._store.files.size_bytes()
         else:
-            self._host.peers.kept_log.forget()
-        self._host.store.log.trim(
-            index, self._replica.views.log_start_term, needed_after, keep_bytes
-        )
+            self._peers.kept_log.forget()
+        self._store.log.trim(index, self.status.log_start_term, needed_after, keep_bytes)
 
     def _persist_inline(self, writes: Sequence[Persist], follow: list[Input]) -> bool:
-        log = self._host.store.log
+        log = self._store.log
         try:
             done = log.write_inline(writes)
         except LogError as error:
-            self._host.store.disk_failed(error)
+            self._store.disk_failed(error)
             return True
         if done:
             self._last_persisted = log.persisted
             # Nothing follows from a leader's own sync alone: the next turn is early enough.
-            waits = self._replica.views.needs_others_word
+            waits = self.status.needs_others_word
             (self._inputs if waits else follow).append(Persisted(self._last_persisted))
         return done
 
-    def _deliver(self) -> None:
-        """Pass what was applied to those who watch, and still may."""
-        host = self._host
-        host.chores.follow_auth()
-        if host.machine.stranded is not None:
-            host.following.end_stranded()
-        hub = host.machine.hub
-        if hub.has_deliveries:
-            notify_watchers(hub.take_deliveries())
-        history = host.machine.history_v2
-        if history.deliveries:
-            owed, history.deliveries = history.deliveries, []
-            notify_waiters_v2(owed)
-
     def _note_level(self) -> None:
-        level = self._replica.views.membership.level
+        level = self.status.membership.level
         if level != self._level:
             self._level = level
             _LOG.info("all members understand level %d: it is in use from now on", level)
 
     def _note_leader(self) -> None:
-        notify_failed(
-            Rejected(self._held.end_term(), Rejection.LEADER_CHANGED), self._host.metrics
-        )
-        self._host.note_leader()
-        if self._replica.views.leader_id != NO_MEMBER:
-            self._refuse_overdue(self._loop.time())
+        notify_failed(Rejected(self._held.end_term(), Rejection.LEADER_CHANGED), self.metrics)
+        _LOG.info("raft term %d, leader %x", self.term, self.leader_id)
+        self._peers.note_leader()
+        if self.leader_id != NO_MEMBER:
+            self.metrics.leader_changes += 1
+            self.metrics.leader_since_s = time.time()
+            if self.metrics.leader_changes == 1:
+                self._on_first_leader()
+            self._refuse_overdue(self.loop.time())
             parked, self._parked = self._parked, deque()
             for _, command, waiter in parked:
                 self.propose(command, waiter)
@@ -361,14 +400,12 @@ class Driver:
         The replica hears of it at once, not in the next turn: a flush in between would store its
         old applied index with the new rows.
         """
-        machine = self._host.machine
-        installed, applied, term, state = self._host.store.install(
-            self._host.peers.snapshots.unpacked
-        )
+        machine = self._machine
+        installed, applied, term, state = self._store.install(self._peers.snapshots.unpacked)
         seen_by_watchers = machine.kv.revision
         machine.replace(installed)
         notify_replaced(machine.hub.take_all(seen_by_watchers))
         for follow in self._carry_out(self._replica.step(SnapshotInstalled(applied, term, state))):
             self.feed(follow)
         _LOG.info("installed snapshot at index %d (wanted %d)", applied, wanted.index)
-        self._host.peers.snapshots.installed()
+        self._peers.snapshots.installed()

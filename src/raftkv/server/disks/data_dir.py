@@ -5,7 +5,7 @@
 <data-dir>/member/incarnation   grows with each start: makes its proposals unique
 <data-dir>/member/stopped       see ``clean_stop``
 <data-dir>/member/clock         see ``clock_note``
-<data-dir>/member/scrubbed      see ``server.periodic.scrub``
+<data-dir>/member/scrubbed      see ``server.scrubbing``
 <data-dir>/member/loading       see ``start_check``
 <data-dir>/member/needs-repair  see ``needs_repair``
 """

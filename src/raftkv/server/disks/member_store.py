@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
+from etcdwire.errors import ApiError
 from raftkv.api.admission import NORMAL, Mode, Verdict, Write, judge
 from raftkv.api.measures.counters import Metrics
 from raftkv.backend.errors import CorruptionError
@@ -21,7 +22,7 @@ from raftkv.server.disks.background_check import BackgroundCheck
 from raftkv.server.disks.data_dir import Opened, load_machine, paths
 from raftkv.server.disks.flushing import Flushing
 from raftkv.server.disks.needs_repair import DAMAGE_REMEDY, Reason, record_reason
-from raftkv.server.disks.snapshots.exports import Exports
+from raftkv.server.disks.snapshots.exports import Deliver, Exports
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import Writers
 from raftkv.server.disks.space import Space
@@ -33,12 +34,12 @@ from raftkv.values import Index, Term
 
 
 class StoreOwner(Protocol):
-    """What the disks need of their member."""
+    """What the disks need of ``consensus.driver.Driver``."""
 
     config: Config
     loop: asyncio.AbstractEventLoop
     metrics: Metrics
-    stop: Callable[[str, int], None]
+    stop_process: Callable[[str, int], None]
 
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
@@ -48,7 +49,7 @@ class StoreOwner(Protocol):
 
 
 class MemberStore:
-    """Puts the parts together; each is to be used directly."""
+    """Owns the log and the store, and implements ``api.interfaces.Backend``."""
 
     def __init__(
         self,
@@ -80,6 +81,27 @@ class MemberStore:
         self._entries_bytes = 0
         """Of entries that stay in memory because a full disk takes no commit, at the last look."""
         self._stall = WriteStall()
+
+    def size_bytes(self) -> int:
+        return self.files.size_bytes()
+
+    def used_bytes(self) -> int:
+        return self.files.used_bytes
+
+    def probe_full_disk(self) -> bool:
+        return self.space.probe_full_disk()
+
+    def export_snapshot(self, deliver: Deliver) -> Callable[[], object]:
+        return self.exports.start(deliver)
+
+    def when_compacted(self, done: Callable[[], None]) -> None:
+        self.flushing.when_forgotten(done)
+
+    def hash_backend(self, done: Callable[[int], None]) -> None:
+        self.hashes.ask(done)
+
+    def defragment(self, done: Callable[[ApiError | None], None]) -> None:
+        self.flushing.defragment(done)
 
     def watch_space(self) -> bool:
         """Give up the reserve if a disk is full, and retry what waits; whether it has just filled."""
@@ -127,12 +149,12 @@ class MemberStore:
         if isinstance(error, CorruptionError):
             self._damaged(error)
         else:
-            self._owner.stop(f"disk failure, files are kept as they are: {error}", 1)
+            self._owner.stop_process(f"disk failure, files are kept as they are: {error}", 1)
 
     def _damaged(self, error: Exception) -> None:
         detail = f"{self.files.directory} is damaged: {error}; {DAMAGE_REMEDY}"
         record_reason(self.files.member, Reason.DAMAGED, detail)
-        self._owner.stop(detail, 1)
+        self._owner.stop_process(detail, 1)
 
     def _on_disk(self) -> None:
         os.eventfd_read(self._notify_fd)

@@ -53,11 +53,16 @@ Close = Callable[[], None]
 """Ends an accepted connection."""
 
 
-class PeerHost(Protocol):
-    """What the peer plane needs of the driver."""
+class MemberIds(Protocol):
+    """How a member introduces itself."""
 
     cluster_id: ClusterId
     member_id: MemberId
+
+
+class PeerHost(MemberIds, Protocol):
+    """What a link needs of ``peers.Peers``."""
+
     metrics: Metrics
 
     def peer_member(self, member_id: MemberId) -> Member | None:
@@ -120,7 +125,7 @@ class Incoming(Protocol):
         """The connection broke."""
 
 
-def hello(kind: str, host: PeerHost, to: MemberId, more: dict[str, Any] | None = None) -> bytes:
+def hello(kind: str, host: MemberIds, to: MemberId, more: dict[str, Any] | None = None) -> bytes:
     """The opening of a connection; ``more`` is what only this kind has to say."""
     line = {
         "kind": kind,

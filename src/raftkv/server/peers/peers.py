@@ -28,11 +28,12 @@ from raftkv.replica.inputs import Gone, Input, PeerDistance, PeerLevel, PeerMess
 from raftkv.replica.members.levels import LEADER_TIMES
 from raftkv.replica.views import ReplicaViews
 from raftkv.server.disks.member_store import MemberStore
+from raftkv.server.peers.cluster_clock import ClusterClock
 from raftkv.server.peers.kept_log import KeptLog
 from raftkv.server.peers.links import Close, Incoming, PeerLink, send_all
 from raftkv.server.peers.snapshot_traffic import SnapshotTraffic
 from raftkv.server.settings.config import Config
-from raftkv.values import ClusterId, Index, Member, MemberId, Membership, Term
+from raftkv.values import NO_MEMBER, ClusterId, Index, Member, MemberId, Membership, Term
 
 STRANGERS_MAX: Final = 8
 """Members that this one has not heard of yet, and answers all the same."""
@@ -46,13 +47,14 @@ _LOG: Final = logging.getLogger("raftkv.peers")
 
 
 class PeersOwner(Protocol):
-    """What the peers need of their member."""
+    """What the peers need of ``consensus.driver.Driver``."""
 
     config: Config
     loop: asyncio.AbstractEventLoop
     cluster_id: ClusterId
     member_id: MemberId
     metrics: Metrics
+    stop_process: Callable[[str, int], None]
 
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
@@ -60,20 +62,8 @@ class PeersOwner(Protocol):
     def feed_messages(self, received: list[Input]) -> None:
         """Take the messages that one peer sent together."""
 
-    def stop(self, reason: str, exit_code: int) -> None:
-        """End the process."""
-
     def step_down(self, done: Callable[[], None]) -> None:
         """Let another member lead, if there is one."""
-
-    def tell_time(self) -> None:
-        """As leader, tell all members what time it is."""
-
-    def follow_time(self, term: int, told_ms: int) -> None:
-        """The leader says what time it is."""
-
-    def hear_history(self, sender: MemberId, note: HistoryNote) -> None:
-        """A peer says what it knows for early compaction."""
 
 
 def describe_removal(
@@ -99,6 +89,7 @@ class Peers:
         owner: PeersOwner,
         replica: ReplicaViews,
         store: MemberStore,
+        clock: ClusterClock,
         known: Sequence[Member],
         context: ssl.SSLContext | None,
     ) -> None:
@@ -111,6 +102,8 @@ class Peers:
         self._owner = owner
         self._replica = replica
         self._store = store
+        self._clock = clock
+        self.on_history_note: Callable[[MemberId, HistoryNote], None] = lambda *_: None
         self._known = {member.member_id: member for member in known}
         self._told: dict[MemberId, tuple[str, ...]] = {}
         self._far: set[MemberId] = set()
@@ -189,6 +182,16 @@ class Peers:
         """See ``SnapshotTraffic``."""
         self._owner.step_down(lambda: None)
 
+    def note_leader(self) -> None:
+        """The term or the leader has changed."""
+        for peer in self.metrics.peers.values():
+            peer.forget_unanswered()
+        if self._replica.leader_id != NO_MEMBER:
+            self.share_time()
+
+    def share_time(self) -> None:
+        self._clock.share(self.tell_time)
+
     def tell_time(self, now_ms: int) -> bool:
         """Tell every member, unless one of an earlier version goes by its own clock: then all do.
 
@@ -216,7 +219,7 @@ class Peers:
         counts two voters, and without this one it would never lead again.
         """
         if len(self.membership.voters) > 1:
-            self._owner.stop(_REMOVED, 0)
+            self._owner.stop_process(_REMOVED, 0)
             return
         _LOG.warning("%s: it ends when the last voter confirms that", _REMOVED)
         self._ask_about_removal()
@@ -297,10 +300,10 @@ class Peers:
                 self._links[sender].be_prompt()
             elif type(message) is LeaderTime:
                 if message.leader_term >= self.term:
-                    self._owner.follow_time(message.leader_term, message.now_ms)
+                    self._clock.time.hear(message.leader_term, message.now_ms)
                 continue
             elif type(message) is HistoryNote:
-                self._owner.hear_history(sender, message)
+                self.on_history_note(sender, message)
                 continue
             received.append(PeerMessage(sender, message))
         self._owner.feed_messages(received)
@@ -335,7 +338,7 @@ class Peers:
     def peer_level(self, member_id: MemberId, level: int) -> None:
         """A peer reported the level that it supports: it takes messages from now on."""
         self.feed(PeerLevel(member_id, level))
-        self._owner.tell_time()
+        self.share_time()
 
     def peer_refuses(self, member_id: MemberId) -> None:
         """A peer's address refuses connections: its process ended, unless it still talks
@@ -363,7 +366,7 @@ class Peers:
 
     def removed_by(self, member_id: MemberId) -> None:
         """A peer answered that this member was removed."""
-        self._owner.stop(f"peer {member_id:x} says that this member was removed", 0)
+        self._owner.stop_process(f"peer {member_id:x} says that this member was removed", 0)
 
     def open_incoming(self, sender: MemberId, named: dict[str, Any]) -> Incoming:
         """A peer sends a snapshot."""

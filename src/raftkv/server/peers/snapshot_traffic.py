@@ -20,7 +20,7 @@ from raftkv.replica.inputs import Input, PeerMessage, SnapshotSent
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.disks.snapshots.leftovers import INCOMING_PREFIX, SPOOL_PREFIX
 from raftkv.server.disks.snapshots.writers import WriterError
-from raftkv.server.peers.links import PeerHost
+from raftkv.server.peers.links import MemberIds
 from raftkv.server.peers.snapshots import (
     IncomingSnapshot,
     SnapshotRefused,
@@ -45,7 +45,7 @@ HAND_OVER_EVERY_S: Final = 600.0
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 
 
-class TransferHost(PeerHost, Protocol):
+class TransferHost(MemberIds, Protocol):
     """What snapshots need of the member besides."""
 
     peer_context: ssl.SSLContext | None

@@ -28,7 +28,7 @@ from raftkv.backend.schema import Table
 from raftkv.dialling import dial
 from raftkv.log.segment import sync_directory
 from raftkv.server.disks.snapshots.leftovers import INCOMING_PREFIX
-from raftkv.server.peers.links import PeerHost, hello
+from raftkv.server.peers.links import MemberIds, hello
 from raftkv.server.process.pace import Pace
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 from raftkv.values import ClusterId, Index, MemberId, Term
@@ -61,7 +61,7 @@ class SnapshotRefused(Exception):  # noqa: N818 - the receiver's word, not a fai
 
 
 async def send_snapshot(
-    host: PeerHost,
+    host: MemberIds,
     to: MemberId,
     peer_url: str,
     spool: Spool,

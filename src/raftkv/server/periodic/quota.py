@@ -8,17 +8,20 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final
 
-from raftkv.api.host import Host
-from raftkv.api.v3.watch import WatchStream
-from raftkv.api.waiters import OwnWaiter
+from raftkv.api.catch_ups import CatchUps
+from raftkv.api.interfaces import Consensus
 from raftkv.raft.messages import HistoryNote
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
+from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import Phase
-from raftkv.server.chores import CLEAR_PERCENT, monotonic_ms
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.peers.peers import Peers
+from raftkv.server.periodic.alarms import CLEAR_PERCENT
+from raftkv.server.periodic.tasks import SingleProposal
+from raftkv.server.process.steady_clock import monotonic_ms
 from raftkv.server.settings.config import Config
 from raftkv.store.upkeep.early_compaction import RecentWrites, Retention, choose_revision
 from raftkv.store.upkeep.history_size import HistorySize
@@ -36,31 +39,36 @@ _NO_NOTE: Final = HistoryNote(0, 0)
 _LOG: Final = logging.getLogger("raftkv.quota")
 
 
-class QuotaHost(Host, Protocol):
-    """What the quota needs of the member besides."""
-
-    config: Config
-    store: MemberStore
-    peers: Peers
-
-
 class Quota:
     """Measures history, and compacts it under pressure."""
 
-    def __init__(self, host: QuotaHost) -> None:
-        self._host = host
-        self._begin()
+    def __init__(
+        self,
+        config: Config,
+        consensus: Consensus,
+        machine: Machine,
+        store: MemberStore,
+        peers: Peers,
+        catch_ups: CatchUps,
+        list_needed: Callable[[int], list[int]],
+    ) -> None:
+        """``list_needed`` returns the uncompacted revisions from which local readers continue."""
+        self._config, self._consensus, self._machine = config, consensus, machine
+        self._store, self._peers, self._catch_ups = store, peers, catch_ups
+        self._list_needed = list_needed
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         """Forget everything: revisions have another meaning in another store."""
-        host = self._host
-        self._history = HistorySize(host.machine.kv)
-        self._retention = Retention(host.config.compaction_mode, host.config.compaction_retention)
+        self._history = HistorySize(self._machine.kv)
+        self._retention = Retention(
+            self._config.compaction_mode, self._config.compaction_retention
+        )
         self._recent = RecentWrites()
-        self.live_bytes = host.used_bytes()
+        self.live_bytes = self._store.used_bytes()
         """About what a compaction of all history would leave."""
         self._has_settled = self._is_live_beyond = False
-        self._is_measuring = self._is_proposing = False
+        self._is_measuring, self._proposal = False, SingleProposal()
         self._early_revision = 0
         self._needed: dict[MemberId, tuple[int, int]] = {}
         """The oldest revision that each peer's readers need, and until when that holds."""
@@ -68,7 +76,7 @@ class Quota:
 
     @property
     def _is_on(self) -> bool:
-        config = self._host.config
+        config = self._config
         return config.early_compaction and config.compaction_retention > 0
 
     @property
@@ -77,8 +85,8 @@ class Quota:
 
         A standby gets that compaction from its primary, or makes it as soon as it is promoted.
         """
-        quota = self._host.limits.quota_bytes
-        excess = self._host.used_bytes() - quota
+        quota = self._config.quota_bytes
+        excess = self._store.used_bytes() - quota
         return excess > 0 and (
             self._is_live_beyond or not self._is_on or excess > max(quota, OVERDRAFT_BYTES_MIN)
         )
@@ -88,39 +96,39 @@ class Quota:
         """Whether an early compaction has removed revisions that the retention would still keep."""
         return self._early_revision > self._retention.expired
 
-    def hear(self, sender: MemberId, note: HistoryNote) -> None:
-        """Take a peer's note."""
+    def receive_note(self, sender: MemberId, note: HistoryNote) -> None:
         self._needed[sender] = note.needed_revision, monotonic_ms() + 4 * NOTE_EVERY_MS
-        if note.early_revision <= self._host.machine.kv.compact_revision:
+        if note.early_revision <= self._machine.kv.compact_revision:
             self._early_revision = max(self._early_revision, note.early_revision)
 
     def tick(self) -> None:
         """Measure some history, and compact if that is due."""
-        host, now_ms = self._host, monotonic_ms()
-        if not self._history.is_of(host.machine.kv):
-            self._begin()
-        if host.machine.kv.refusal is not None:  # a standby is being filled
-            self.live_bytes = host.used_bytes()
+        now_ms = monotonic_ms()
+        if not self._history.is_of(self._machine.kv):
+            self._reset()
+        if self._machine.kv.refusal is not None:  # a standby is being filled
+            self.live_bytes = self._store.used_bytes()
             return
-        self._retention.follow(now_ms, host.machine.kv.revision)
-        self._recent.follow(now_ms, host.store.files.committed_revision, host.used_bytes())
+        self._retention.follow(now_ms, self._machine.kv.revision)
+        self._recent.follow(now_ms, self._store.files.committed_revision, self._store.used_bytes())
         if now_ms >= self._note_at_ms:
             self._note_at_ms = now_ms + NOTE_EVERY_MS
             self._needed = {peer: one for peer, one in self._needed.items() if one[1] > now_ms}
             early = self._early_revision if self.is_history_shortened else 0
-            note = HistoryNote(min(self._list_needed_here(), default=0), early)
+            needed = self._list_needed(self._machine.kv.compact_revision)
+            note = HistoryNote(min(needed, default=0), early)
             if note != _NO_NOTE:
-                host.peers.tell_history(note)
-        is_pressed = host.used_bytes() * 100 >= host.limits.quota_bytes * PRESSURE_PERCENT
+                self._peers.tell_history(note)
+        is_pressed = self._store.used_bytes() * 100 >= self._config.quota_bytes * PRESSURE_PERCENT
         if not (is_pressed and self._is_on):
             self._measure(CALM_SLICE_S)
         elif not self._is_measuring:
             self._is_measuring = True
-            host.catch_ups.add(self._relieve)
+            self._catch_ups.add(self._relieve)
 
     def _measure(self, for_s: float) -> bool:
         """Return whether all history is measured that the bytes in use include."""
-        store, history = self._host.store, self._history
+        store, history = self._store, self._history
         until, end_s = store.files.committed_revision, time.monotonic() + for_s
         while not (is_done := history.measure(until)) and time.monotonic() < end_s:
             pass
@@ -128,33 +136,37 @@ class Quota:
         if is_settled or not self._has_settled:
             self.live_bytes = max(store.files.used_bytes - history.estimate_bytes(until), 0)
         if is_settled and is_done:
-            self._is_live_beyond = self.live_bytes >= self._host.limits.quota_bytes
+            self._is_live_beyond = self.live_bytes >= self._config.quota_bytes
         self._has_settled |= is_settled
         return is_done
 
     def _relieve(self) -> bool:
         """Measure one slice and decide; return whether more is to be measured."""
-        host = self._host
         self._is_measuring = False
-        if not self._history.is_of(host.machine.kv) or not self._is_on:
+        if not self._history.is_of(self._machine.kv) or not self._is_on:
             return False
         self._is_measuring = not self._measure(PRESSED_SLICE_S)
-        is_primary = host.machine.standby.phase == Phase.PRIMARY
-        if is_primary and host.store.flushing.has_forgotten_all and host.leader_id != NO_MEMBER:
+        is_primary = self._machine.standby.phase == Phase.PRIMARY
+        if (
+            is_primary
+            and self._store.flushing.has_forgotten_all
+            and self._consensus.leader_id != NO_MEMBER
+        ):
             self._compact()
         return self._is_measuring
 
     def _compact(self) -> None:
-        host = self._host
-        used, quota = host.used_bytes(), host.limits.quota_bytes
-        limit = quota * CLEAR_PERCENT // 100 if host.machine.alarms.is_full else quota
-        if self._is_proposing or not choose_revision(self._history, used, limit, 0, self._recent):
+        used, quota = self._store.used_bytes(), self._config.quota_bytes
+        limit = quota * CLEAR_PERCENT // 100 if self._machine.alarms.is_full else quota
+        if self._proposal.is_pending or not choose_revision(
+            self._history, used, limit, 0, self._recent
+        ):
             return
-        compacted = host.machine.kv.compact_revision
+        compacted = self._machine.kv.compact_revision
         elsewhere = [
             revision for revision, _ in self._needed.values() if revision >= max(compacted, 1)
         ]
-        needed = min([*self._list_needed_here(), *elsewhere], default=0)
+        needed = min([*self._list_needed(compacted), *elsewhere], default=0)
         revision = choose_revision(self._history, used, limit, needed, self._recent)
         if revision <= compacted:
             return
@@ -169,18 +181,5 @@ class Quota:
                     quota,
                 )
 
-        def end() -> None:
-            self._is_proposing = False
-
-        self._is_proposing = True
-        host.propose(encode_compact(revision, CommandKind.MEMBER_COMPACT), OwnWaiter(end, note))
-
-    def _list_needed_here(self) -> list[int]:
-        """The revisions from which this member's watches, archivers and standbys go on reading."""
-        host = self._host
-        compacted = host.machine.kv.compact_revision
-        needed = host.change_readers.list_needed(compacted)
-        for stream in host.watch_streams:
-            if isinstance(stream, WatchStream):
-                needed += stream.list_needed(compacted)
-        return needed
+        command = encode_compact(revision, CommandKind.MEMBER_COMPACT)
+        self._proposal.propose(self._consensus, command, note)

@@ -11,34 +11,44 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import RequestError
+from raftkv.api.interfaces import Consensus, Executor
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.inputs import Scrubbed
 from raftkv.replica.members.levels import SCRUBS
-from raftkv.server.chores import ChoresHost, monotonic_ms
+from raftkv.replica.state.machine import Machine
+from raftkv.server.disks.member_store import MemberStore
+from raftkv.server.process.steady_clock import monotonic_ms
+from raftkv.server.settings.config import Config
 from raftkv.store.upkeep.hashes import KeyValueHash
 
 HOLD_PERCENT: Final = 95
 """Of the quota: with more in use, compacted rows are not kept for a scrub."""
 _NOTE: Final = "scrubbed"
-_LOG: Final = logging.getLogger("raftkv.chores")
-InBackground = Callable[[Callable[[], None], Callable[[None], None]], None]
+_LOG: Final = logging.getLogger("raftkv.periodic")
 
 
-class Scrubbing:
+class Scrubber:
     """Asks for scrubs as leader, and takes part in them."""
 
-    def __init__(self, host: ChoresHost, member: Path, in_background: InBackground) -> None:
-        self._host = host
-        self._note = member / _NOTE
-        self._in_background = in_background
+    def __init__(
+        self,
+        config: Config,
+        consensus: Consensus,
+        machine: Machine,
+        store: MemberStore,
+        report: Callable[[Scrubbed], None],
+        thread: Executor,
+    ) -> None:
+        self._config, self._consensus, self._machine = config, consensus, machine
+        self._store, self._report, self._thread = store, report, thread
+        self._note = store.files.member / _NOTE
         self._finished_ms = monotonic_ms() - self._read_age_ms()
-        self._ask_at_ms = self._finished_ms + host.config.scrub_ms
-        self._scrub = host.machine.scrub
+        self._ask_at_ms = self._finished_ms + self._config.scrub_ms
+        self._scrub = self._machine.scrub
         self._rows: KeyValueHash | None = None
 
     def _read_age_ms(self) -> int:
@@ -54,14 +64,17 @@ class Scrubbing:
 
     def tick(self) -> None:
         """Ask for a scrub if one is due, and read some rows of one under way."""
-        host, now_ms = self._host, monotonic_ms()
-        every_ms = host.config.scrub_ms
-        may_ask = host.leader_id == host.member_id and host.membership.level >= SCRUBS
+        now_ms = monotonic_ms()
+        every_ms = self._config.scrub_ms
+        may_ask = (
+            self._consensus.leader_id == self._consensus.member_id
+            and self._consensus.membership.level >= SCRUBS
+        )
         if may_ask and every_ms and now_ms >= self._ask_at_ms and self._rows is None:
             self._ask_at_ms = now_ms + every_ms
-            host.propose(bytes((CommandKind.SCRUB,)), OwnWaiter())
-        if host.machine.scrub != self._scrub:
-            self._scrub = host.machine.scrub
+            self._consensus.propose(bytes((CommandKind.SCRUB,)), OwnWaiter())
+        if self._machine.scrub != self._scrub:
+            self._scrub = self._machine.scrub
             self._ask_at_ms = now_ms + every_ms
             self._begin(is_overdue=now_ms - self._finished_ms > 1.5 * every_ms)
         if self._rows is not None:
@@ -69,24 +82,23 @@ class Scrubbing:
 
     def _begin(self, *, is_overdue: bool) -> None:
         self._end()
-        kv, revision = self._host.machine.kv, self._scrub[1]
+        kv, revision = self._machine.kv, self._scrub[1]
         if revision and revision >= kv.compact_revision:
             self._rows = KeyValueHash(kv, revision)
             if is_overdue:
                 self._rows.hold()
 
     def _read(self, rows: KeyValueHash) -> None:
-        host = self._host
-        if host.used_bytes() * 100 >= host.limits.quota_bytes * HOLD_PERCENT:
+        if self._store.used_bytes() * 100 >= self._config.quota_bytes * HOLD_PERCENT:
             rows.release()
         try:
-            if not rows.is_of(host.machine.kv):
+            if not rows.is_of(self._machine.kv):
                 self._end()  # a snapshot took the place of all rows
             elif rows.step():
                 self._end()
-                host.feed(Scrubbed(self._scrub[0], rows.compact_revision, rows.value))
+                self._report(Scrubbed(self._scrub[0], rows.compact_revision, rows.value))
                 self._finished_ms = monotonic_ms()
-                self._in_background(self._touch, lambda _: None)
+                self._thread.submit(self._touch, lambda _: None)
                 _LOG.info("scrubbed the rows of revision %d", rows.revision)
         except RequestError:
             self._end()  # compacted meanwhile

@@ -9,10 +9,15 @@ other one's disk is never thought faster than it is.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Final
 
+from raftkv.api.interfaces import Consensus, PeerHealth, list_reachable
+from raftkv.api.measures.counters import Metrics
+from raftkv.api.waiters import OwnWaiter
+from raftkv.server.process.steady_clock import monotonic_ms
 from raftkv.values import NO_MEMBER, MemberId
 
 WINDOW_ELECTIONS: Final = 10
@@ -24,6 +29,7 @@ FLOOR_DIVISOR: Final = 20
 FACTOR: Final = 4
 """So many times faster must the other one be."""
 SAMPLES_MIN: Final = 8
+_LOG: Final = logging.getLogger("raftkv.periodic")
 
 
 class SlowDisk:
@@ -61,3 +67,21 @@ class SlowDisk:
         self._slow_since_ms = 0
         self._rests_until_ms = now_ms + REST_ELECTIONS * self._election_ms
         return best
+
+
+def leave_slow_disk(
+    policy: SlowDisk, consensus: Consensus, peers: PeerHealth, metrics: Metrics
+) -> None:
+    """As leader, transfer leadership to the voter that the policy chooses."""
+    if consensus.leader_id != consensus.member_id:
+        return
+    voters = list_reachable(consensus, peers).intersection(consensus.membership.voters)
+    own_s = list(metrics.log_syncs)
+    to = policy.step(monotonic_ms(), own_s, {i: metrics.peer(i).appends for i in voters})
+    if to != NO_MEMBER:
+        _LOG.warning(
+            "syncs of the log take %.0f ms here, %s acknowledges in %.0f ms: transferring leadership",
+            median(own_s) * 1000, consensus.membership.members[to].name or f"{to:x}",
+            median(metrics.peer(to).appends) * 1000,
+        )  # fmt: skip
+        consensus.transfer_leadership(to, OwnWaiter())

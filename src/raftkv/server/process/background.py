@@ -78,21 +78,3 @@ class BackgroundThread:
         """Forget what waits."""
         self._is_stopped = True
         self._queue.put(lambda: None)
-
-
-class BackgroundThreads:
-    """One for each kind of work, so that no kind waits for another."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        hashing = BackgroundThread(loop)
-        reading = BackgroundThread(loop, may_hang=True)
-        searching = BackgroundThread(loop, may_hang=True)
-        writing = BackgroundThread(loop, may_hang=True)
-        self._threads = hashing, reading, searching, writing
-        self.run, self.read, self.search = hashing.submit, reading.submit, searching.submit
-        self.write = writing.submit
-
-    def stop(self) -> None:
-        """Forget what waits."""
-        for thread in self._threads:
-            thread.stop()

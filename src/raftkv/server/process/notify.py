@@ -85,7 +85,7 @@ class Watchdog:
         self._next_s = 0.0
 
     def feed(self, now_s: float) -> None:
-        """Call once per tick, with the loop's time."""
+        """Call once per tick, with a monotonic time."""
         if self._every_s and now_s >= self._next_s:
             self._next_s = now_s + self._every_s
             notify_systemd("WATCHDOG=1")

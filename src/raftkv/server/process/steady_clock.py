@@ -43,6 +43,10 @@ class Lag(NamedTuple):
 NO_LAG: Final = Lag(0, 0)
 
 
+def monotonic_ms() -> int:
+    return time.monotonic_ns() // 1_000_000
+
+
 def boot_ns() -> int:
     """A clock that is never set, and goes on while the machine sleeps."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Final, Protocol
 
 from etcdwire.errors import TIMEOUT, ApiError, Code, internal_error, too_large
@@ -18,7 +19,6 @@ from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_head import Delivery, Head
 from etcdwire.limits import GRPC_OVERHEAD_BYTES
 from raftkv.api.dispatch import DEADLINE_EXCEEDED, Client, Dispatcher
-from raftkv.api.host import Host
 from raftkv.api.measures.counters import MethodCounter, Outcome
 from raftkv.api.pages.http import (
     TEXT,
@@ -30,7 +30,7 @@ from raftkv.api.pages.http import (
     streams_body,
 )
 from raftkv.api.services import RANGE_PATH, STREAMED, UNARY_BY_PATH, Streamed, Unary
-from raftkv.api.v3.kv import range_of_age
+from raftkv.api.v3.kv import KVService
 from raftkv.server.protocols.deadlines import Deadlines
 from raftkv.server.protocols.grpc_calls import StreamedCall, UnaryCall
 from raftkv.server.protocols.http2_carrier import PlainReply, Session
@@ -42,8 +42,14 @@ _UNCOUNTED: Final = MethodCounter(b"unknown/unknown", "unary")
 """Calls of methods that do not exist: names of a caller's choice make no series."""
 
 
-class Caller(Client, Protocol):
+class Caller(Protocol):
     """The connection that requests come by."""
+
+    @property
+    def common_name(self) -> str: ...
+
+    @property
+    def remote(self) -> str: ...
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
@@ -64,19 +70,20 @@ class Http2Calls:
 
     session: Session
 
-    def __init__(self, connection: Caller, host: Host, plane: Plane, *, grpc: bool) -> None:
+    def __init__(
+        self, connection: Caller, dispatcher: Dispatcher, plane: Plane, *, grpc: bool
+    ) -> None:
         self._connection = connection
         self.touch, self.postpone = connection.touch, connection.postpone
         self.buffered_bytes = connection.pending_bytes
-        self._host = host
+        self.dispatcher = dispatcher
         self._plane = plane
         self._serves_grpc = grpc
         self._streams: dict[int, StreamedCall] = {}
         self._closers: dict[int, Callable[[], None]] = {}
         self._feeds: dict[int, Feed] = {}
-        self._counters = host.metrics.methods
-        self._whole_limit = host.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
-        self.dispatcher = Dispatcher(host, connection, id(self))
+        self._whole_limit = dispatcher.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
+        self.client = Client(id(self), connection.common_name, connection.remote)
         self.expired: set[int] = set()
         """Unary calls that were answered for their timeout; what they wanted may still come."""
         self.begun: dict[int, Outcome] = {}
@@ -101,7 +108,7 @@ class Http2Calls:
         self.session.close()
 
     def drain(self) -> None:
-        """Say goodbye; unary calls are still answered, and ``OpenStreams`` ends the others."""
+        """Say goodbye; unary calls are still answered, and the dispatcher ends the others."""
         self.session.goaway(frames.NO_ERROR, "server is shutting down")
 
     # --- Handler ----------------------------------------------------------------------------
@@ -113,7 +120,9 @@ class Http2Calls:
             method = UNARY_BY_PATH.get(head.path)
             if method is not None:
                 age = head.headers.get(grpc.MAX_AGE) if method.path == RANGE_PATH else None
-                head.route = method if age is None else replace(method, handler=range_of_age(age))
+                if age is not None:
+                    method = replace(method, handler=partial(KVService.range_within, max_age=age))
+                head.route = method
             else:  # an unknown method may be a stream: it is refused before its request ends
                 head.route = STREAMED.get(head.path)
                 head.delivery = Delivery.STREAMED
@@ -127,7 +136,7 @@ class Http2Calls:
         """JSON is longer than what is in it."""
         if head.route is _PLAIN:
             return find_body_limit(
-                self._host.limits.max_request_bytes, head.path.decode("latin-1")
+                self.dispatcher.limits.max_request_bytes, head.path.decode("latin-1")
             )
         return self._whole_limit + grpc.PREFIX_BYTES
 
@@ -151,7 +160,7 @@ class Http2Calls:
         if b"grpc-timeout" in headers:
             self._set_deadline(stream_id, head)
         call = UnaryCall(self, stream_id, dispatcher.count(method.path, size))
-        dispatcher.call(method, headers, call, message)
+        dispatcher.call(self.client, method, headers, [(call, message, None)])
 
     def _set_deadline(self, stream_id: int, head: Head) -> None:
         timeout_s = grpc.parse_timeout(head.headers[b"grpc-timeout"])
@@ -180,7 +189,7 @@ class Http2Calls:
             self.session.reset(stream_id, reason)
             self.touch()
             return
-        counter = self._counters[open_stream.head.path]
+        counter = self.dispatcher.counters[open_stream.head.path]
         UnaryCall(self, stream_id, counter).fail(TIMEOUT)
         self.expired.add(stream_id)
         closer = self._closers.pop(stream_id, None)
@@ -225,7 +234,7 @@ class Http2Calls:
         self._streams[stream_id] = stream
         if b"grpc-timeout" in head.headers:
             self._set_deadline(stream_id, head)
-        stream.call = self.dispatcher.open(method, head.headers, stream)
+        stream.call = self.dispatcher.open(self.client, method, head.headers, stream)
 
     def on_data(self, stream_id: int, data: bytes) -> None:
         """A piece of a streamed call."""

@@ -26,8 +26,10 @@ from etcdwire.own_services.samples import (
 )
 from etcdwire.own_services.standby import is_stop_mark
 from raftkv.api.admission import Mode
-from raftkv.api.host import Host
-from raftkv.api.measures.counters import Histogram
+from raftkv.api.interfaces import Admission, Consensus, PeerHealth
+from raftkv.api.measures.counters import Histogram, Metrics
+from raftkv.api.scheduler import Scheduler
+from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import Phase
 from raftkv.server.samples.conditions import Conditions
 from raftkv.server.samples.machine import (
@@ -79,10 +81,21 @@ class OpenSync:
 
 
 class Recorder:
-    """Implements ``api.host.Samples``."""
+    """Implements ``api.interfaces.Samples``."""
 
-    def __init__(self, host: Host, file: Path, interval_s: float = INTERVAL_S) -> None:
-        self._host = host
+    def __init__(
+        self,
+        consensus: Consensus,
+        machine: Machine,
+        metrics: Metrics,
+        admission: Admission,
+        peers: PeerHealth,
+        scheduler: Scheduler,
+        file: Path,
+        interval_s: float = INTERVAL_S,
+    ) -> None:
+        self._consensus, self._machine, self._metrics = consensus, machine, metrics
+        self._admission, self._peers, self._scheduler = admission, peers, scheduler
         self._interval_s = interval_s
         self._recent: deque[MemberSample] = deque(maxlen=RECENT)
         self._to_write: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -90,7 +103,9 @@ class Recorder:
         self._times: RevisionTimes | None = None
         try:
             self._ring = SampleRing(file, int(interval_s * 1000))
-            self._times = RevisionTimes(host, file.with_name(TIMES_FILE), self._to_write.put)
+            self._times = RevisionTimes(
+                consensus, machine, scheduler, file.with_name(TIMES_FILE), self._to_write.put
+            )
         except OSError as error:
             _LOG.warning("samples are kept in memory only: %s", error)
         self._writer = threading.Thread(target=self._write, name="raftkv-samples", daemon=True)
@@ -105,7 +120,7 @@ class Recorder:
         self._standstills = Standstills()
         self._refusals: Conditions[str, bool] = Conditions()
         self._troubles: Conditions[MemberId, str] = Conditions()
-        self._former = _Counts(host)
+        self._former = _Counts(self._machine, self._metrics)
 
     def start(self) -> None:
         """Begin."""
@@ -113,7 +128,7 @@ class Recorder:
         self._writer.start()
         self._standstills.start()
         self._due_s = time.monotonic() + LOOK_S
-        self._host.call_later(LOOK_S, self._look)
+        self._scheduler.call_later(LOOK_S, self._look)
         if self._times is not None:
             self._times.look()
 
@@ -125,7 +140,6 @@ class Recorder:
 
     @property
     def is_just_started(self) -> bool:
-        """See ``api.host.Samples``."""
         return not self._recent
 
     def read(self, after_ms: int, until_ms: int, limit: int | None = None) -> list[MemberSample]:
@@ -138,7 +152,6 @@ class Recorder:
         return [one for at, one in sorted(found.items()) if after_ms < at <= until_ms][:limit]
 
     def read_times_later(self) -> Callable[[], bytes]:
-        """See ``api.host.Samples``."""
         return self._times.read_later() if self._times is not None else bytes
 
     def _write(self) -> None:
@@ -164,10 +177,13 @@ class Recorder:
         self._lag_s = max(self._lag_s, now_s - self._due_s)
         self._note_second(wall_s)
         self._note_conditions()
-        host, metrics = self._host, self._host.metrics
-        is_disk_full = Mode.DISK_FULL in host.mode
+        metrics = self._metrics
+        is_disk_full = Mode.DISK_FULL in self._admission.mode
         sync_s = self._open_sync.look(
-            now_s, host.replica.last_index, metrics.log_sync.count, is_disk_full=is_disk_full
+            now_s,
+            self._consensus.status.last_index,
+            metrics.log_sync.count,
+            is_disk_full=is_disk_full,
         )
         rows, commits = metrics.puts + metrics.deletes, metrics.backend_commit.count
         commit_s = self._open_commit.look(now_s, rows, commits, is_disk_full=is_disk_full)
@@ -180,48 +196,57 @@ class Recorder:
             self._taken_s = now_s
             self._lag_s = self._collection_s = metrics.worker_lag_s = 0.0
         self._due_s = time.monotonic() + LOOK_S
-        self._host.call_later(LOOK_S, self._look)
+        self._scheduler.call_later(LOOK_S, self._look)
 
     def _note_conditions(self) -> None:
-        host, alarms = self._host, self._host.machine.alarms
+        alarms = self._machine.alarms
         # A member above its quota refuses writes before it has raised the alarm.
-        is_above = host.mode is Mode.OVER_QUOTA and host.standby.phase == Phase.PRIMARY
+        is_above = (
+            self._admission.mode is Mode.OVER_QUOTA
+            and self._machine.standby.phase == Phase.PRIMARY
+        )
         kinds = {kind for member_id, kind in alarms.active if not is_stop_mark(member_id)}
         self._refusals.look(
             {
-                "disk": Mode.DISK_FULL in host.mode,
+                "disk": Mode.DISK_FULL in self._admission.mode,
                 "quota": AlarmType.NOSPACE in kinds or is_above,
                 "corrupt": AlarmType.CORRUPT in kinds,
                 "stopped": alarms.is_stopped,
             }
         )
-        self._troubles.look({one: host.peer_trouble(one) for one in host.membership.members})
+        self._troubles.look(
+            {one: self._peers.trouble(one) for one in self._consensus.membership.members}
+        )
         if self.is_just_started:  # members that start together wait for each other
             self._troubles.forget()
 
     def _note_second(self, now_s: float) -> None:
         """What a chart of the last minute shows."""
-        host, metrics = self._host, self._host.metrics
+        metrics = self._metrics
         activity = metrics.activity
         if activity.is_noted(now_s):
             return
-        others = [one for one in host.membership.members if one != host.member_id]
-        leads = host.leader_id == host.member_id  # others ask only now and then
+        others = [
+            one for one in self._consensus.membership.members if one != self._consensus.member_id
+        ]
+        leads = (
+            self._consensus.leader_id == self._consensus.member_id
+        )  # others ask only now and then
         trips = {i: metrics.peers[i].samples for i in others if leads and i in metrics.peers}
         syncs = metrics.log_sync.count, list(metrics.log_syncs)
-        activity.note(now_s, count_writes(host), syncs, trips)
+        activity.note(now_s, count_writes(self._machine), syncs, trips)
         ranges, *writes = (metrics.methods[path] for path in CHARTED)
         metrics.traffic.note(
             int(now_s),
-            ranges.started + host.machine.counts_v2.get(("gets", True), 0),
+            ranges.started + self._machine.counts_v2.get(("gets", True), 0),
             ranges.take_durations(),
             [took_s for counter in writes for took_s in counter.take_durations()],
         )
-        activity.note_silence(now_s, (one for one in others if host.peer_trouble(one)))
+        activity.note_silence(now_s, (one for one in others if self._peers.trouble(one)))
 
     def _take(self, now_s: float, wall_s: float) -> MemberSample:
-        host, metrics = self._host, self._host.metrics
-        former, counts = self._former, _Counts(host)
+        metrics = self._metrics
+        former, counts = self._former, _Counts(self._machine, self._metrics)
         self._former, refusals = counts, self._refusals.take()
         seconds = max(now_s - self._taken_s, 0.001)
         syncs = counts.syncs - former.syncs
@@ -240,8 +265,8 @@ class Recorder:
             ended_ms=int(wall_s * 1000),
             interval_ms=int(seconds * 1000),
             uptime_ms=int((now_s - self._began_s) * 1000),
-            term=host.term,
-            leader_id=host.leader_id,
+            term=self._consensus.term,
+            leader_id=self._consensus.leader_id,
             leader_changes=counts.leader_changes - former.leader_changes,
             failed=counts.failed - former.failed,
             syncs=syncs,
@@ -258,13 +283,13 @@ class Recorder:
             memory_waiting=share(machine.memory_waiting_us, machine_before.memory_waiting_us),
             received_bytes=counts.received_bytes - former.received_bytes,
             sent_bytes=counts.sent_bytes - former.sent_bytes,
-            watchers=host.machine.hub.watchers_count,
+            watchers=self._machine.hub.watchers_count,
             calls=[
                 MethodSample(path.rpartition(b"/")[2].decode(), n)
                 for n, path in calls[:METHODS]
                 if n
             ],
-            peers=self._peers(counts, former),
+            peers=self._sample_peers(counts, former),
             is_disk_full="disk" in refusals,
             clock_jump_ms=jump_ms if abs(jump_ms) >= JUMP_MS else 0,
             compacted=counts.compacted if counts.compacted != former.compacted else 0,
@@ -281,13 +306,13 @@ class Recorder:
             version=SAMPLE_VERSION,
         )
 
-    def _peers(self, counts: _Counts, former: _Counts) -> list[PeerSample]:
+    def _sample_peers(self, counts: _Counts, former: _Counts) -> list[PeerSample]:
         """The way to each other member, as the leader measures it."""
         found, troubles = [], self._troubles.take()
-        for member_id in self._host.membership.members:
-            if member_id == self._host.member_id:
+        for member_id in self._consensus.membership.members:
+            if member_id == self._consensus.member_id:
                 continue
-            peer = self._host.metrics.peers.get(member_id)
+            peer = self._metrics.peers.get(member_id)
             trips = counts.trips.get(member_id, 0) - former.trips.get(member_id, 0)
             trips_s = counts.trips_s.get(member_id, 0) - former.trips_s.get(member_id, 0)
             trouble = shorten_trouble(troubles.get(member_id, ""))
@@ -320,19 +345,18 @@ def _take_peak_us(durations: Histogram) -> int:
     return int(peak_s * 1e6)
 
 
-def count_writes(host: Host) -> int:
+def count_writes(machine: Machine) -> int:
     """Revisions of both versions: they only grow, unless a snapshot took their place."""
-    return host.machine.kv.revision + host.machine.tree.index
+    return machine.kv.revision + machine.tree.index
 
 
 class _Counts:
     """What only grows, at one moment."""
 
-    def __init__(self, host: Host) -> None:
-        metrics = host.metrics
+    def __init__(self, machine: Machine, metrics: Metrics) -> None:
         self.leader_changes = max(metrics.leader_changes - 1, 0)  # the first leader is no change
         self.failed = metrics.proposals_failed
-        self.writes = count_writes(host)
+        self.writes = count_writes(machine)
         self.syncs = metrics.log_sync.count
         self.sync_s = metrics.log_sync.total
         self.trips = {one: peer.round_trip.count for one, peer in metrics.peers.items()}
@@ -343,7 +367,7 @@ class _Counts:
         self.sent_bytes = metrics.sent_bytes
         self.calls = {path: counter.started for path, counter in metrics.methods.items()}
         self.clock_offset_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
-        self.compacted = host.machine.kv.compact_revision
+        self.compacted = machine.kv.compact_revision
         self.workers_lost = metrics.workers_lost
         self.accepted = AcceptMetrics.accepted
         self.delayed = AcceptMetrics.delayed

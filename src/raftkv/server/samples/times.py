@@ -16,8 +16,10 @@ from typing import Final
 
 from etcdwire.changes.segments import Moment
 from etcdwire.changes.times import SLOT_BYTES, find_newer_end, pack_moment, unpack_moments
-from raftkv.api.host import Host
+from raftkv.api.interfaces import Consensus
+from raftkv.api.scheduler import Scheduler
 from raftkv.replica.effects import Rejected
+from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import Phase
 from raftkv.server.samples.ring import Ring
 from raftkv.values import NO_MEMBER
@@ -37,29 +39,24 @@ def _boot_s() -> float:
 
 
 class RevisionTimes:
-    """The times of one member's revisions (``api.host.Waiter``)."""
+    """The times of one member's revisions (``api.waiters.ReadyWaiter``)."""
 
     def __init__(
         self,
-        host: Host,
+        consensus: Consensus,
+        machine: Machine,
+        scheduler: Scheduler,
         file: Path,
         submit: Callable[[Callable[[], None]], None],
         wall_s: Callable[[], float] = time.time,
         steady_s: Callable[[], float] = _boot_s,
     ) -> None:
-        """Go on where the file ends.
+        """Continue the file, or create it. Raises ``OSError`` if it cannot be opened.
 
-        Args:
-            host: the member.
-            file: is made if it is missing.
-            submit: runs what writes on another thread.
-            wall_s: the time of day.
-            steady_s: a clock that is never set, and goes on while the machine sleeps.
-
-        Raises:
-            OSError: the file cannot be opened.
+        ``submit`` runs a write on another thread. ``steady_s`` is a clock that is never set, and that runs
+        while the machine sleeps.
         """
-        self._host = host
+        self._consensus, self._machine, self._scheduler = consensus, machine, scheduler
         self._submit = submit
         self._wall_s, self._steady_s = wall_s, steady_s
         self._ring = Ring(file, SLOT_BYTES, SLOTS)
@@ -75,7 +72,7 @@ class RevisionTimes:
         self._compared_s = steady_s()
         self._offset_s = wall_s() - self._compared_s
         """Between the two clocks, when they were last compared."""
-        self._part = host.machine.standby.number, host.machine.standby.promoted_at
+        self._part = self._machine.standby.number, self._machine.standby.promoted_at
         """Of the cluster, at the last look."""
 
     def _find_end(self) -> int:
@@ -91,23 +88,22 @@ class RevisionTimes:
 
     def look(self) -> None:
         """Ask now, and again whenever a second ends."""
-        host = self._host
-        host.call_later(1.5 - (self._wall_s() + 0.5) % 1, self.look)
+        self._scheduler.call_later(1.5 - (self._wall_s() + 0.5) % 1, self.look)
         if self._waiting:  # the disk may have room again
             self._submit(partial(self._write, self._waiting))
         if self._has_followed():
             self._forget()
-        elif not self._is_asking and host.leader_id != NO_MEMBER:
+        elif not self._is_asking and self._consensus.leader_id != NO_MEMBER:
             self._is_asking = True
             self._asked_s = self._steady_s()
-            host.read(self)
+            self._consensus.read(self)
 
     def _has_followed(self) -> bool:
         """Whether the cluster was a standby since the last look.
 
         A member that was away may have missed all of that, from the copy to the promotion.
         """
-        state = self._host.machine.standby
+        state = self._machine.standby
         (number, promoted_at), self._part = self._part, (state.number, state.promoted_at)
         has_missed = state.number != number and state.promoted_at != promoted_at
         return has_missed or state.phase in (Phase.COPYING, Phase.FOLLOWING)
@@ -119,10 +115,10 @@ class RevisionTimes:
     def ready(self) -> None:
         """This member has all that was there when it asked."""
         self._is_asking = False
-        if self._host.machine.kv.revision < self._last.revision:
+        if self._machine.kv.revision < self._last.revision:
             self._forget()  # the data went back, as from a copy of its files: revisions come again
         now_s, wall_s = self._steady_s(), self._wall_s()
-        revision, second = self._host.machine.kv.revision, self._go_on(round(wall_s) - 1)
+        revision, second = self._machine.kv.revision, self._go_on(round(wall_s) - 1)
         is_late = wall_s - (now_s - self._sure_s) < second - OFF_S
         if abs(wall_s - now_s - self._offset_s) > SLACK_S:  # the clock was set
             self._note(Moment(round(now_s + self._offset_s) - 1, revision, is_late))
@@ -182,7 +178,7 @@ class RevisionTimes:
     def _list_present(self) -> list[Moment]:
         """This second, and the one before if its end is not noted yet."""
         wall_s, unsure_s = self._wall_s(), self._steady_s() - self._sure_s
-        second, revision = int(wall_s), self._host.machine.kv.revision
+        second, revision = int(wall_s), self._machine.kv.revision
         is_late = unsure_s > 1 + OFF_S
         is_due = not is_late and wall_s - unsure_s < second - OFF_S
         seconds = (second - 1, second) if is_due else (second,)

@@ -1,54 +1,58 @@
-"""Readiness: announced once, when a member can serve clients."""
+"""Publishing a member's name and client URLs, and announcing once that it is ready."""
 
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.api.host import Host
+from etcdwire.data_classes import changeable
+from raftkv.api.interfaces import Consensus
+from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.effects import Rejected
-from raftkv.values import NO_MEMBER
+from raftkv.values import NO_MEMBER, Member, MembershipChange, MembershipChangeKind
 
+PUBLISH_RETRY_S: Final = 1.0
 _LOG: Final = logging.getLogger("raftkv")
 
 
-def say_ready() -> None:
-    """Log what scripts wait for."""
+def log_ready() -> None:
+    """Log the line that scripts wait for."""
     _LOG.info("ready to serve client requests")
 
 
+@changeable
 class Readiness:
-    """Looks for the moment at which a member may say that it is ready.
+    """A member is ready once it is published, has any vote that it is due, and has caught up."""
 
-    The cluster must know where it serves, and a member that was added as a voter must vote. A
-    linearizable read shows that it has caught up.
-    """
+    consensus: Consensus
+    name: str
+    client_urls: tuple[str, ...]
+    announce: Callable[[], None] = log_ready
+    is_ready: bool = False
+    _is_reading: bool = False
+    _publish_at_s: float = 0.0
 
-    __slots__ = ("_host", "_is_asking", "announce", "is_over")
-
-    def __init__(self, host: Host) -> None:
-        self._host = host
-        self.announce: Callable[[], None] = say_ready
-        self._is_asking = False
-        self.is_over = False
-        """Whether it was announced."""
-
-    def look(self) -> None:
-        """Call once per tick until it is over."""
-        host = self._host
-        me = host.membership.members.get(host.member_id)
-        if self._is_asking or host.leader_id == NO_MEMBER or me is None or me.wants_vote:
+    def poll(self) -> None:
+        me = self.consensus.membership.members.get(self.consensus.member_id)
+        if me is None or self.consensus.leader_id == NO_MEMBER:
             return
-        if (me.name, me.client_urls) == (host.name, host.advertised_urls):
-            self._is_asking = True
-            host.read(self)
+        if (me.name, me.client_urls) != (self.name, self.client_urls):
+            self._publish(Member(me.member_id, self.name, me.peer_urls, self.client_urls))
+        elif not (self.is_ready or self._is_reading or me.wants_vote):
+            self._is_reading = True
+            self.consensus.read(self)
+
+    def _publish(self, member: Member) -> None:
+        if time.monotonic() >= self._publish_at_s:
+            self._publish_at_s = time.monotonic() + PUBLISH_RETRY_S
+            change = MembershipChange(MembershipChangeKind.PUBLISH, member)
+            self.consensus.change_membership(change, OwnWaiter())
 
     def ready(self) -> None:
-        """This member has applied all that was committed when it asked."""
-        self.is_over = True
+        self.is_ready = True
         self.announce()
 
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``waiters``
-        """The leader was lost meanwhile: look again."""
-        self._is_asking = False
+    def rejected(self, _: Rejected) -> None:
+        self._is_reading = False

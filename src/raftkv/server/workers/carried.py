@@ -10,8 +10,7 @@ from typing import Final
 from etcdwire.errors import internal_error
 from etcdwire.http.grpc import RESPONSE_HEADERS, TRAILERS_OK
 from etcdwire.http.http2_head import Head
-from raftkv.api.dispatch import Dispatcher, Metadata
-from raftkv.api.host import Host
+from raftkv.api.dispatch import Client, Dispatcher, Metadata
 from raftkv.api.pages.http import Feed, Headers, HttpReply, HttpRequest
 from raftkv.server.protocols.http2_calls import Http2Calls
 from raftkv.server.sockets.connection import Plane
@@ -114,7 +113,7 @@ class CarriedCalls:
         link: Link,
         number: int,
         loop: asyncio.AbstractEventLoop,
-        host: Host,
+        dispatcher: Dispatcher,
         plane: Plane,
         names: tuple[str, str],
     ) -> None:
@@ -124,7 +123,7 @@ class CarriedCalls:
         self.touch = link.touch
         self._heads: dict[int, OpenRequest] = {}
         self._session = CarriedSession(link, number)
-        self._calls = Http2Calls(self, host, plane, grpc=True)
+        self._calls = Http2Calls(self, dispatcher, plane, grpc=True)
         self._calls.begin(self._session)
 
     def take(self, kind: int, slot: int, stream_id: int, body: bytes) -> None:
@@ -157,9 +156,9 @@ class CarriedCalls:
             calls.on_too_large(stream_id, known.head, int.from_bytes(body, "little"))
         self.touch()
 
-    def find_client(self, slot: int) -> tuple[Dispatcher, Metadata]:
-        """Who serves this connection's calls, and the headers in a slot."""
-        return self._calls.dispatcher, self._heads[slot].head.headers
+    def find_client(self, slot: int) -> tuple[Client, Metadata]:
+        """Return this connection's client, and the metadata in a slot."""
+        return self._calls.client, self._heads[slot].head.headers
 
     def postpone(self, work: Callable[[], None]) -> None:
         """Do this in the next turn; what comes meanwhile waits behind it."""

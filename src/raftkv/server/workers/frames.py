@@ -43,11 +43,9 @@ TRAFFIC: Final = 9
 READY: Final = 10
 """Connections may be handed over."""
 PUTS: Final = 11
-"""Checked puts of one turn: connection, slot, request, message and None for each."""
+"""Puts of one turn: connection, slot, request, message and None for each."""
 RANGES: Final = 12
-"""Linearizable reads of one key each, likewise."""
-LOCAL_RANGES: Final = 13
-"""Serializable ones."""
+"""Reads of one key each, likewise."""
 TXNS: Final = 14
 """Transactions that write, with what they say (``etcdwire.usual_txn``) in place of None."""
 STRAIN: Final = 15
@@ -69,11 +67,9 @@ DRAIN: Final = 26
 RELOAD: Final = 27
 SETTINGS: Final = 28
 ANSWERS: Final = 29
-"""Good answers of one term: connection, request, revision and message without its header."""
-ROWS: Final = 30
-"""Answers to reads of one key each, at one revision: connection, request and KeyValue or None."""
-REFUSALS: Final = 31
-"""Connection, request, code and text."""
+"""Responses to gathered calls: connection, request and message of each."""
+REFUSAL: Final = 31
+"""The error of a gathered call: code and text."""
 
 SHARED: Final = 32
 """The same piece of several answers: connection and request of each, and the piece."""

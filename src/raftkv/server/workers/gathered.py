@@ -1,74 +1,81 @@
-"""The member's end of the calls that a worker gathers: many in one frame, and their answers too."""
+"""The transport of short KV calls: a worker sends many in one frame, and gets their responses in one."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from dataclasses import field
+from itertools import groupby
+from operator import itemgetter
+from typing import ClassVar, Final
 
+from etcdwire.data_classes import changeable
 from etcdwire.errors import ApiError
-from etcdwire.http import grpc
-from raftkv.api.batches import Shape, call_batch
-from raftkv.api.dispatch import Dispatcher, Metadata
-from raftkv.api.host import Host
+from raftkv.api.calls import BufferedBody
+from raftkv.api.dispatch import Client, Dispatcher, Metadata
+from raftkv.api.measures.counters import Outcome
+from raftkv.api.services import UNARY_BY_PATH
+from raftkv.server import limits
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.link import Link
 
-SHAPES: Final = {
-    f.PUTS: Shape.PUT,
-    f.TXNS: Shape.TXN,
-    f.RANGES: Shape.READ,
-    f.LOCAL_RANGES: Shape.LOCAL_READ,
-}
+METHODS: Final = {kind: UNARY_BY_PATH[path] for path, kind in f.GATHERED.items()}
+_CONNECTION_AND_SLOT: Final = itemgetter(0, 1)
 
 
+@changeable
 class GatheredCalls:
-    """Those of one worker (``batches.Carrier``)."""
+    """Passes one worker's calls to the dispatcher, as one batch for each client."""
 
-    def __init__(
-        self,
-        host: Host,
-        link: Link,
-        find_client: Callable[[int, int], tuple[Dispatcher, Metadata]],
-    ) -> None:
-        self._host = host
-        self._link = link
-        self._find_client = find_client
-        self._answers: list[int | bytes] = []
-        self._refusals: list[int | str] = []
-        link.gather = self._write
+    dispatcher: Dispatcher
+    link: Link
+    find_client: Callable[[int, int], tuple[Client, Metadata]]
+    responses: list[int | bytes] = field(default_factory=list)
 
     def take(self, kind: int, body: bytes) -> None:
-        """Serve a frame of calls."""
-        values = iter(f.load_values(body))
+        method, count, values = METHODS[kind], self.dispatcher.count, iter(f.load_values(body))
         items = zip(values, values, values, values, values, strict=True)
-        call_batch(self._host, self, SHAPES[kind], items)
+        for (connection, slot), calls in groupby(items, _CONNECTION_AND_SLOT):
+            batch = [
+                (_Call(self, connection, request, count(method.path, len(message))), message, txn)
+                for _, _, request, message, txn in calls
+            ]
+            client, metadata = self.find_client(connection, slot)
+            self.dispatcher.call(client, method, metadata, batch)
 
-    def find_client(self, connection: int, slot: int) -> tuple[Dispatcher, Metadata]:
-        return self._find_client(connection, slot)
+    def flush(self) -> None:
+        if self.responses:
+            responses, self.responses = self.responses, []
+            self.link.output.append(f.pack_values(f.ANSWERS, 0, 0, *responses))
 
-    def answer(self, connection: int, request: int, revision: int, body: bytes) -> None:
-        self._answers += (connection, request, revision, body)
-        self._link.touch()
 
-    def answer_whole(self, connection: int, request: int, message: bytes) -> None:
-        body = grpc.frame(message)
-        self._link.send_whole(
-            connection, f.pack(f.ANSWER, 0, connection, request, len(body)) + body
-        )
+@changeable
+class _Call:
+    """Implements ``api.calls.Call``. The worker enforces its deadline."""
 
-    def answer_reads(self, revision: int, rows: list[int | bytes | None]) -> None:
-        self._link.send(f.pack_values(f.ROWS, 0, 0, self._host.term, revision, rows))
+    carrier: GatheredCalls
+    connection: int
+    request: int
+    outcome: Outcome
+    identity: ClassVar[None] = None
 
-    def refuse(self, connection: int, request: int, error: ApiError) -> None:
-        self._refusals += (connection, request, int(error.code), error.message)
-        self._link.touch()
+    def on_close(self, callback: object) -> None:
+        """None of these calls takes long."""
 
-    def _write(self) -> None:
-        """End the frames of this turn."""
-        output = self._link.output
-        if self._answers:
-            answers, self._answers = self._answers, []
-            output.append(f.pack_values(f.ANSWERS, 0, 0, self._host.term, answers))
-        if self._refusals:
-            refusals, self._refusals = self._refusals, []
-            output.append(f.pack_values(f.REFUSALS, 0, 0, refusals))
+    def begin(self, length: int) -> BufferedBody:  # noqa: ARG002 - see ``Call``
+        return BufferedBody(self)
+
+    def ok(self, body: bytes) -> None:
+        carrier, size = self.carrier, len(body)
+        self.outcome.succeed(size)
+        if size < limits.WHOLE_BYTES:
+            if not carrier.responses:
+                carrier.link.touch()
+            carrier.responses += (self.connection, self.request, body)
+        else:
+            frame = f.pack_values(f.ANSWERS, 0, 0, self.connection, self.request, body)
+            carrier.link.send_whole(self.connection, frame)
+
+    def fail(self, error: ApiError) -> None:
+        self.outcome.fail(error.code)
+        status = int(error.code), error.message
+        self.carrier.link.send(f.pack_values(f.REFUSAL, self.connection, self.request, *status))

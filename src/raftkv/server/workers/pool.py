@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from raftkv.api.dispatch import Dispatcher, Metadata
-from raftkv.api.host import Host
+from raftkv.api.dispatch import Client, Dispatcher, Metadata
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.services import UNARY_BY_PATH
 from raftkv.server.process.python import list_module_command
 from raftkv.server.process.standard_error import DroppedLines
@@ -24,7 +24,7 @@ from raftkv.server.sockets.listeners import Bound
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.carried import CarriedCalls, CarriedRequests
-from raftkv.server.workers.gathered import SHAPES, GatheredCalls
+from raftkv.server.workers.gathered import METHODS, GatheredCalls
 from raftkv.server.workers.link import Link
 from raftkv.server.workers.settings import WorkerSettings
 
@@ -48,7 +48,7 @@ class Planes:
     secure: Plane
 
 
-def make_settings(config: Config, host: Host, listeners: Sequence[Bound]) -> WorkerSettings:
+def make_settings(config: Config, listeners: Sequence[Bound]) -> WorkerSettings:
     """What workers have to know of a member."""
     return WorkerSettings(
         listeners=tuple(
@@ -59,8 +59,6 @@ def make_settings(config: Config, host: Host, listeners: Sequence[Bound]) -> Wor
         max_request_bytes=config.max_request_bytes,
         max_txn_ops=config.max_txn_ops,
         unary_methods=frozenset(UNARY_BY_PATH),
-        cluster_id=host.cluster_id,
-        member_id=host.member_id,
         log_level=config.log_level,
     )
 
@@ -71,13 +69,14 @@ class Workers:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        host: Host,
+        dispatcher: Dispatcher,
+        metrics: Metrics,
         outbox: Outbox,
         planes: Planes,
         settings: WorkerSettings,
     ) -> None:
         self.loop = loop
-        self.host = host
+        self.dispatcher, self.metrics = dispatcher, metrics
         self.outbox = outbox
         self.planes = planes
         self._settings = pickle.dumps(settings)
@@ -130,7 +129,7 @@ class Workers:
         """A worker ended; its clients connect again."""
         self._all.remove(worker)
         if not self.is_stopping:
-            self.host.metrics.workers_lost += 1
+            self.metrics.workers_lost += 1
             _LOG.warning("a worker process ended (%s): starting another one", reason)
             self.loop.call_later(RESTART_PAUSE_S, self._start_one)
 
@@ -169,7 +168,8 @@ class _Worker:
         self._door, self._its_door = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.link = Link(pool.loop, pool.outbox, self._take, self._lost)
         self.connections: dict[int, CarriedCalls | CarriedRequests] = {}
-        self._gathered = GatheredCalls(pool.host, self.link, self._find_client)
+        self._gathered = GatheredCalls(pool.dispatcher, self.link, self._find_client)
+        self.link.gather = self._gathered.flush
         self.is_ready = False
         self._welcomed_count = 0
 
@@ -194,7 +194,7 @@ class _Worker:
         except OSError as error:
             _LOG.warning("cannot start a worker process: %s", error)
         else:
-            self._pool.host.metrics.processes.add_worker(self._process.pid)
+            self._pool.metrics.processes.add_worker(self._process.pid)
 
     def welcome(self, listener: int, accepted: socket.socket) -> bool:
         """Hand a connection over; False when too many are on their way."""
@@ -219,14 +219,14 @@ class _Worker:
                 except Exception:  # noqa: BLE001 - our bug: this client goes, the others stay
                     _LOG.exception("a frame of a client failed")
                     self.link.send(f.pack(f.ABORT, 0, connection, 0, 0))
-        elif kind in SHAPES:
+        elif kind in METHODS:
             self._gathered.take(kind, body)
         elif kind == f.OPENED:
             self._open(connection, *f.load_values(body))
         elif kind == f.TRAFFIC:
             received, sent, dropped_lines = f.load_values(body)
             DroppedLines.count += dropped_lines
-            metrics = self._pool.host.metrics
+            metrics = self._pool.metrics
             metrics.received_bytes += received
             metrics.sent_bytes += sent
         elif kind == f.STRAIN:
@@ -236,11 +236,11 @@ class _Worker:
             self._pool.hand_over_waiting()
 
     def _note_strain(self, lag_s: float, refused: int) -> None:
-        metrics = self._pool.host.metrics
+        metrics = self._pool.metrics
         metrics.worker_lag_s = max(metrics.worker_lag_s, lag_s)
         AcceptMetrics.delayed += refused
 
-    def _find_client(self, connection: int, slot: int) -> tuple[Dispatcher, Metadata]:
+    def _find_client(self, connection: int, slot: int) -> tuple[Client, Metadata]:
         carried = self.connections[connection]  # a worker sends its calls before its end
         assert isinstance(carried, CarriedCalls)
         return carried.find_client(slot)
@@ -250,7 +250,7 @@ class _Worker:
         plane = pool.planes.secure if is_tls else pool.planes.plain
         name, remote = names
         self.connections[number] = (
-            CarriedCalls(link, number, pool.loop, pool.host, plane, (name, remote))
+            CarriedCalls(link, number, pool.loop, pool.dispatcher, plane, (name, remote))
             if is_http2
             else CarriedRequests(link, number, plane, (name, remote))
         )
@@ -279,7 +279,7 @@ class _Worker:
         reason = "it could not be started"
         if self._process is not None:
             code = await self._pool.loop.run_in_executor(None, self._process.wait)
-            self._pool.host.metrics.processes.remove_worker(self._process.pid)
+            self._pool.metrics.processes.remove_worker(self._process.pid)
             reason = f"signal {-code}" if code < 0 else f"exit code {code}"
         self._pool.note_lost(self, reason)
 

@@ -13,16 +13,14 @@ import ssl
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
-from etcdwire.errors import Code
-from etcdwire.hot import HeaderEncoder, encode_field
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.garbage import start_collecting
 from raftkv.server.process.notify import start_logging
 from raftkv.server.process.standard_error import DroppedLines
 from raftkv.server.protocols.http2_codec import Http2Codec
-from raftkv.server.settings.flags import ConfigError
+from raftkv.server.settings.flag_values import ConfigError
 from raftkv.server.sockets.accepting import Handshakes
 from raftkv.server.sockets.connection import (
     CLIENT_DESCRIPTORS_END,
@@ -108,44 +106,20 @@ class _Worker:
                 if relay is not None:
                     relay.take(f.DATA, 0, request, piece)
         elif kind == f.ANSWERS:
-            self._answer(*f.load_values(body))
-        elif kind == f.ROWS:
-            self._answer_reads(*f.load_values(body))
-        elif kind == f.REFUSALS:
-            (refusals,) = f.load_values(body)
-            values = iter(refusals)
-            for number, stream, code, text in zip(values, values, values, values, strict=True):
-                calls = self._calls.get(number)
-                if calls is not None:
-                    calls.refuse(stream, Code(code), text)
+            values = iter(f.load_values(body))
+            for number, stream, message in zip(values, values, values, strict=True):
+                if (calls := self._calls.get(number)) is not None:
+                    calls.answer(stream, message)
         elif kind == f.SETTINGS:
             self._settings = pickle.loads(body)  # noqa: S301 - our own member's
             start_logging(self._settings.log_level)
             self._gathering = Gathering(self._link, self._settings)
-            self._headers = HeaderEncoder(self._settings.cluster_id, self._settings.member_id)
             self._begin()
         elif kind == f.RELOAD:
             self._reload()
         elif kind == f.DRAIN:
             for group in self._groups:
                 group.drain()
-
-    def _answer(self, term: int, answers: list[Any]) -> None:
-        """Add their headers to answers of one turn."""
-        values, encode = iter(answers), self._headers.encode
-        for number, stream, revision, body in zip(values, values, values, values, strict=True):
-            calls = self._calls.get(number)
-            if calls is not None:
-                calls.answer(stream, encode(revision, term) + body)
-
-    def _answer_reads(self, term: int, revision: int, rows: list[Any]) -> None:
-        """Encode the answers to reads of one key each."""
-        values, header = iter(rows), self._headers.encode(revision, term)
-        for number, stream, row in zip(values, values, values, strict=True):
-            calls = self._calls.get(number)
-            if calls is not None:
-                found = b"" if row is None else encode_field(b"\x12", row) + b"\x20\x01"
-                calls.answer(stream, header + found)
 
     def _begin(self) -> None:
         """Serve as soon as the certificate files can be used."""

@@ -7,7 +7,6 @@ from functools import partial
 from typing import Final, cast
 
 from etcdwire.errors import TIMEOUT, Code
-from etcdwire.hot import split_put
 from etcdwire.http import grpc, http2
 from etcdwire.http.grpc import RESPONSE_HEADERS, TRAILERS_OK
 from etcdwire.http.http2_head import Delivery, Head
@@ -84,10 +83,7 @@ class Gathering:
         link.gather = self.write
 
     def take(self, kind: int, connection: int, slot: int, request: int, message: bytes) -> bool:
-        """Pass on a call with those of its kind; False where it has to go alone.
-
-        Whatever is wrong with one, the member says.
-        """
+        """Queue a call with those of its method; False if its response may need several steps."""
         txn = None
         if kind == f.RANGES:
             if len(message) < 3 or message[0] != _KEY or not 0 < message[1] < 128:
@@ -95,15 +91,9 @@ class Gathering:
             if len(message) < 2 + message[1]:
                 return False
             rest = message[2 + message[1] :].removeprefix(_LIMIT_OF_ONE)
-            if rest:
-                if rest != _SERIALIZABLE:
-                    return False
-                kind = f.LOCAL_RANGES
-        elif kind == f.PUTS:
-            usual = split_put(message, 0)
-            if usual is None or not usual[0]:
+            if rest and rest != _SERIALIZABLE:
                 return False
-        else:
+        elif kind == f.TXNS:
             txn = read_usual_txn(message, self._settings.max_txn_ops)
             if txn is None:
                 return False
@@ -285,6 +275,9 @@ class RelayedCalls:
         elif kind == f.RESET:
             self._untaken.forget(stream_id)
             session.reset(stream_id, int.from_bytes(body, "big"))
+        elif kind == f.REFUSAL:
+            code, text = f.load_values(body)
+            self.refuse(stream_id, Code(code), text)
         elif kind == f.GOAWAY:
             session.goaway(*f.load_values(body))
         self._connection.touch()

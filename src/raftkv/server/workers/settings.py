@@ -19,6 +19,4 @@ class WorkerSettings:
     max_txn_ops: int
     unary_methods: frozenset[bytes]
     """Paths of the gRPC methods whose requests are passed on whole."""
-    cluster_id: int
-    member_id: int
     log_level: str

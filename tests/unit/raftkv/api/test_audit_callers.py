@@ -9,10 +9,9 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.messages_auth import AuthenticateRequest
 from etcdwire.protobuf import encode
-from raftkv.api import gateway, limits
-from raftkv.api.audit.calls import audit, audit_messages
+from raftkv.api import limits
+from raftkv.api.access import Caller
 from raftkv.api.audit.lines import NO_SENDER
-from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.services import BY_GATEWAY, RANGE_STREAM_PATH, Unary
 from raftkv.server.sockets.connection import address_of
@@ -36,10 +35,10 @@ BODIES = {
 
 def ask(member: OneMember, path: str) -> dict:
     """The line of a request with the token, and a certificate of somebody else."""
-    member.audit = sink = Sink(reads=True)
+    member.api.auditor.sink = sink = Sink(reads=True)
     headers = {b"authorization": TOKEN.encode()}
     request = HttpRequest("POST", path, "", headers, BODIES[path], "proxy", "10.0.0.1:5")
-    gateway.handle(member, request, Reply())
+    member.api.http.gateway.handle(request, Reply())
     (line,) = sink.lines()
     return line
 
@@ -66,8 +65,8 @@ def test_a_stream_that_is_refused_is_not_called_ok(path: str) -> None:
 
 def test_a_streamed_range_is_not_said_to_have_read_no_keys() -> None:
     member = OneMember()
-    member.audit = sink = Sink(reads=True)
-    receive = audit_messages(member, lambda _: None, RANGE_STREAM_PATH, NO_SENDER)
+    member.api.auditor.sink = sink = Sink(reads=True)
+    receive = member.api.auditor.wrap_stream(lambda _: None, RANGE_STREAM_PATH, NO_SENDER)
     receive(encode(m.RangeRequest(b"a", b"b")))
     (line,) = sink.lines()
     assert (line["key"], line["range_end"], line.get("keys")) == ("a", "b", None)
@@ -76,8 +75,8 @@ def test_a_streamed_range_is_not_said_to_have_read_no_keys() -> None:
 @pytest.mark.parametrize("reads", [False, True])
 def test_a_watch_of_version_2_is_a_read(*, reads: bool) -> None:
     member = OneMember()
-    member.audit = sink = Sink(reads=reads)
-    plain.handle(member, HttpRequest("GET", "/v2/keys/a", "wait=true", {}, b""), Reply())
+    member.api.auditor.sink = sink = Sink(reads=reads)
+    member.api.http.handle(HttpRequest("GET", "/v2/keys/a", "wait=true", {}, b""), Reply())
     assert [line["method"] for line in sink.lines()] == ["GET /v2/keys/a"] * reads
 
 
@@ -101,9 +100,9 @@ def test_a_long_read_has_one_line_whenever_its_caller_leaves(name: str, steps: i
     member, answer = OneMember(), Answer()
     for number in range(limits.LARGE_KEYS + 1):
         member.call("Put", m.PutRequest(b"k%d" % number))
-    member.audit = sink = Sink(reads=True)
+    member.api.auditor.sink = sink = Sink(reads=True)
     method, data = METHODS[name], encode(LONG_CALLS[name])
-    method.handler(member, audit(member, answer, method.path, data, NO_SENDER), data)
+    member.call_bytes(method, data, Caller(), answer)
     for _ in range(steps):
         member.run_later()
     assert steps or answer.closed
@@ -116,10 +115,10 @@ def test_a_long_read_has_one_line_whenever_its_caller_leaves(name: str, steps: i
 
 def test_a_login_has_a_line_if_its_caller_leaves() -> None:
     member, answer = secured(), Answer()
-    member.audit = sink = Sink()
+    member.api.auditor.sink = sink = Sink()
     member.holds_aside = True
     method, data = METHODS["Authenticate"], encode(AuthenticateRequest("root", "a guess"))
-    method.handler(member, audit(member, answer, method.path, data, NO_SENDER), data)
+    member.call_bytes(method, data, Caller(), answer)
     answer.closed()
     member.run_held_aside()
     assert [(one["name"], one["result"]) for one in sink.lines()] == [

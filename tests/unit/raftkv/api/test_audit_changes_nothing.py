@@ -13,11 +13,8 @@ from etcdwire.changes.rows import decode_rows, revision_of
 from etcdwire.own_services.standby import ChangesRequest, ChangesResponse
 from etcdwire.own_services.usage import RequestsRequest
 from etcdwire.protobuf import decode, encode
-from raftkv.api.audit.calls import audit
 from raftkv.api.audit.lines import AuditedRequest, AuditFilter, AuditLines, Sender
-from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
-from raftkv.api.v3 import standby
 from tests.kit.odd_messages import draw
 from tests.kit.one_member import Answer, OneMember
 from tests.unit.raftkv.api.test_audit_lines import Reply
@@ -41,7 +38,7 @@ class Sink:
 def watched(*, reads: bool = True) -> tuple[OneMember, Sink]:
     """A member with an audit log, at which somebody runs ``top``."""
     host = OneMember()
-    host.audit = sink = Sink(reads=reads)
+    host.api.auditor.sink = sink = Sink(reads=reads)
     host.call("Requests", RequestsRequest())
     return host, sink
 
@@ -52,7 +49,7 @@ def test_any_request_is_logged(seed: int) -> None:
     host, _ = watched()
     for method, _ in METHODS * 20:
         answer = Answer()
-        call = audit(host, answer, method.path, encode(draw(method.request, chance)), ANN)
+        call = host.audit(answer, method.path, encode(draw(method.request, chance)), ANN)
         call.ok(encode(m.PutResponse(m.ResponseHeader(1, 2, 3, 4))))
         assert answer.body is not None
 
@@ -60,15 +57,15 @@ def test_any_request_is_logged(seed: int) -> None:
 def test_changes_of_any_bytes_reach_a_standby() -> None:
     chance = random.Random(1)
     host = OneMember()
-    host.audit = sink = Sink(reads=True)
+    host.api.auditor.sink = sink = Sink(reads=True)
     for revision in range(2, 200):
         host.call("Put", m.PutRequest(b"k", chance.randbytes(revision)))
         answer, asked = Answer(), encode(ChangesRequest(revision))
-        standby.changes(host, audit(host, answer, b"/raftkv.Standby/Changes", asked, ANN), asked)
+        host.api.standby.changes(host.audit(answer, b"/raftkv.Standby/Changes", asked, ANN), asked)
         host.run_later()
         (row,) = decode_rows(decode(ChangesResponse, answer.body).rows)
         assert revision_of(row) == revision
-    assert len(sink.lines) == 198
+    assert [line["method"] for line in sink.lines] == ["Put", "Changes"] * 198
 
 
 @pytest.mark.parametrize("name", WORDS)
@@ -77,7 +74,7 @@ def test_a_user_of_version_2_may_have_any_name(name: bytes) -> None:
     host.machine.v2_auth.enabled = True
     headers = {b"authorization": b"Basic " + base64.b64encode(name + b":secret")}
     reply = Reply()
-    plain.handle(host, HttpRequest("PUT", "/v2/keys/a", "", headers, b""), reply)
+    host.api.http.handle(HttpRequest("PUT", "/v2/keys/a", "", headers, b""), reply)
     assert reply.status == 401
     assert sink.lines[-1]["user"] == name.decode("utf-8", "backslashreplace")
 
@@ -85,5 +82,5 @@ def test_a_user_of_version_2_may_have_any_name(name: bytes) -> None:
 def test_top_brings_no_reads_of_version_2_into_the_log() -> None:
     host, sink = watched(reads=False)
     for method in ("PUT", "GET", "HEAD"):
-        plain.handle(host, HttpRequest(method, "/v2/keys/a", "", {}, b""), Reply())
+        host.api.http.handle(HttpRequest(method, "/v2/keys/a", "", {}, b""), Reply())
     assert [line["method"] for line in sink.lines] == ["PUT /v2/keys/a"]

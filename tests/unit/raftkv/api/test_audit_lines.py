@@ -13,9 +13,9 @@ import pytest
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.errors import PERMISSION_DENIED, TIMEOUT, ApiError
+from etcdwire.hot import HeaderEncoder
 from etcdwire.protobuf import decode, encode
-from raftkv.api import gateway
-from raftkv.api.audit.calls import audit, audit_expired
+from raftkv.api.access import Caller
 from raftkv.api.audit.lines import (
     LEASE_EXPIRE,
     NO_SENDER,
@@ -23,10 +23,8 @@ from raftkv.api.audit.lines import (
     AuditFilter,
     AuditLines,
     Sender,
-    request_of_put,
 )
-from raftkv.api.calls import GatheredBody
-from raftkv.api.pages import plain
+from raftkv.api.calls import BufferedBody
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.services import UNARY
 from raftkv.replica.codecs.commands import encode_lease_expire
@@ -44,9 +42,6 @@ class Sink:
     def note(self, request: AuditedRequest) -> None:
         self.requests.append(request)
 
-    def note_put(self, put) -> None:
-        self.note(request_of_put(put, put[3]))
-
     def lines(self, wanted: AuditFilter | None = None) -> list[dict]:
         maker = AuditLines(wanted or AuditFilter())
         texts = [maker.line(request) for request in self.requests]
@@ -56,8 +51,8 @@ class Sink:
 class Gathering:
     """A call that takes its answer in pieces."""
 
-    def begin(self, length: int) -> GatheredBody:
-        return GatheredBody(self)
+    def begin(self, length: int) -> BufferedBody:
+        return BufferedBody(self)
 
     def ok(self, body: bytes) -> None:
         pass
@@ -87,13 +82,13 @@ class Reply:
 @pytest.fixture
 def host() -> OneMember:
     host = OneMember()
-    host.audit = Sink()
+    host.api.auditor.sink = Sink()
     return host
 
 
 def call(host: OneMember, path: str, body: str, method: str = "POST") -> None:
     request = HttpRequest(method, path, "", {}, body.encode(), "ann", "10.0.0.1:5")
-    (gateway if path.startswith("/v3") else plain).handle(host, request, Reply())
+    host.api.http.handle(request, Reply())
 
 
 @pytest.mark.parametrize("method", UNARY, ids=lambda method: method.path.decode())
@@ -120,7 +115,7 @@ def test_a_transaction_tells_what_it_changed(host: OneMember) -> None:
     delete = '{"requestDeleteRange":{"key":"YQ==","range_end":"Yg=="}}'
     inner = f'{{"requestTxn":{{"success":[{put}]}}}}'
     call(host, "/v3/kv/txn", f'{{"success":[{delete},{inner}],"failure":[{put}]}}')
-    first, second = host.audit.lines()
+    first, second = host.api.auditor.sink.lines()
     assert (first["key"], first["keys"], first["revision"]) == ("a", 1, 2)
     assert second["changes"] == [
         {"method": "DeleteRange", "key": "a", "range_end": "b"},
@@ -140,50 +135,50 @@ def test_usual_transactions_have_the_same_lines_as_others(host: OneMember, key: 
     for then, otherwise, version in itertools.product(branches, branches, (0, 1)):
         guard = m.Compare(m.CompareResult.EQUAL, m.CompareTarget.VERSION, b"no", version=version)
         asked = encode(m.TxnRequest([guard], then, otherwise))
-        METHODS["Txn"].handler(host, audit(host, Answer(), KV + b"Txn", asked, NO_SENDER), asked)
+        host.call_bytes(METHODS["Txn"], asked, Caller(), Answer())
         host.run_later()
     filters = AuditFilter(), AuditFilter(prefixes=(b"app/",))
-    quick = [host.audit.lines(wanted) for wanted in filters]
+    quick = [host.api.auditor.sink.lines(wanted) for wanted in filters]
     assert len(quick[0]) == 90
-    for request in host.audit.requests:
+    for request in host.api.auditor.sink.requests:
         assert request.usual is not None
         request.usual = None
-    assert quick == [host.audit.lines(wanted) for wanted in filters]
+    assert quick == [host.api.auditor.sink.lines(wanted) for wanted in filters]
 
 
 def test_reads_are_logged_on_request_only(host: OneMember) -> None:
     compare = '{"success":[{"requestRange":{"key":"YQ=="}}]}'
     for reads, expected in ((False, []), (True, ["Range", "Txn"])):
-        host.audit = Sink(reads=reads)
+        host.api.auditor.sink = Sink(reads=reads)
         call(host, "/v3/kv/range", '{"key":"YQ=="}')
         call(host, "/v3/kv/txn", compare)
-        assert [line["method"] for line in host.audit.lines()] == expected
+        assert [line["method"] for line in host.api.auditor.sink.lines()] == expected
 
 
 def test_a_range_tells_how_many_keys_it_read(host: OneMember) -> None:
     for key in ("YQ==", "Yg=="):
         call(host, "/v3/kv/put", f'{{"key":"{key}"}}')
-    host.audit = Sink(reads=True)
+    host.api.auditor.sink = Sink(reads=True)
     call(host, "/v3/kv/range", '{"key":"AA==","range_end":"AA=="}')
-    (line,) = host.audit.lines()
+    (line,) = host.api.auditor.sink.lines()
     assert (line["key"], line["range_end"], line["keys"]) == ("\0", "\0", 2)
 
 
 def test_a_range_that_is_answered_in_pieces_has_its_revision(host: OneMember) -> None:
-    host.audit = Sink(reads=True)
+    host.api.auditor.sink = Sink(reads=True)
     asked = encode(m.RangeRequest(b"a"))
-    body = audit(host, Gathering(), KV + b"Range", asked, NO_SENDER).begin(0)
-    body.send(host.headers.encode(7, 1))
+    body = host.audit(Gathering(), KV + b"Range", asked, NO_SENDER).begin(0)
+    body.send(HeaderEncoder(1, 2).encode(7, 1))
     body.send(encode(m.RangeResponse(kvs=[m.KeyValue(b"a")])))
     body.finish()
-    (line,) = host.audit.lines()
+    (line,) = host.api.auditor.sink.lines()
     assert (line["revision"], line["keys"]) == (7, 1)
 
 
 def test_what_is_refused_is_logged_with_its_reason(host: OneMember) -> None:
     call(host, "/v3/kv/put", '{"value":"eA=="}')
     call(host, "/v3/lease/revoke", '{"ID":"7"}')
-    first, second = host.audit.lines()
+    first, second = host.api.auditor.sink.lines()
     assert (first["result"], first["keys"]) == ("etcdserver: key is not provided", 0)
     assert second["result"] == "etcdserver: requested lease not found"
 
@@ -208,7 +203,7 @@ def test_a_revoked_lease_names_the_keys_that_it_took(host: OneMember) -> None:
     call(host, "/v3/lease/grant", '{"TTL":"60","ID":"171"}')
     call(host, "/v3/kv/put", '{"key":"/w==","lease":"171"}')
     call(host, "/v3/lease/revoke", '{"ID":"171"}')
-    *_, last = host.audit.lines()
+    *_, last = host.api.auditor.sink.lines()
     assert last["leases"] == ["00000000000000ab"]
     assert last["changes"] == [{"method": "DeleteRange", "key_base64": "/w=="}]
 
@@ -221,9 +216,10 @@ def test_a_revocation_without_a_result_names_what_it_may_take(
     host.call("LeaseGrant", m.LeaseGrantRequest(60, 7))
     for number in range(count):
         host.call("Put", m.PutRequest(b"k%d" % number, lease=7))
+    host.api.auditor.sink = Sink()
     path, message = METHODS["LeaseRevoke"].path, encode(m.LeaseRevokeRequest(7))
-    audit(host, Answer(), path, message, NO_SENDER).fail(error)
-    lines = host.audit.lines()
+    host.audit(Answer(), path, message, NO_SENDER).fail(error)
+    lines = host.api.auditor.sink.lines()
     assert {(line["result"], line.get("keys", 0)) for line in lines} == {(error.message, 0)}
     named = sum(len(line.get("changes", ())) for line in lines)
     assert named == (count if error is TIMEOUT else 0)
@@ -237,12 +233,13 @@ def test_who_gives_up_waiting_has_a_line(host: OneMember, name: str, kind: type)
     for lease in (7, 8):
         host.call("LeaseGrant", m.LeaseGrantRequest(60, lease))
     host.call(name, kind(b"l", 7))
+    host.api.auditor.sink = Sink()
     method, message, answer = METHODS[name], encode(kind(b"l", 8)), Answer()
-    method.handler(host, audit(host, answer, method.path, message, NO_SENDER), message)
+    host.call_bytes(method, message, Caller(), answer)
     host.run_later()
-    assert not host.audit.lines()
+    assert not host.api.auditor.sink.lines()
     answer.closed()
-    (line,) = host.audit.lines()
+    (line,) = host.api.auditor.sink.lines()
     assert (line["key"], line["range_end"], line["result"]) == ("l/", "l0", "the caller gave up")
 
 
@@ -260,7 +257,7 @@ def test_a_release_tells_whether_it_found_its_key(
     call(host, "/v3/kv/put", '{"key":"YQ=="}')
     for _ in counts:
         call(host, path, body)
-    assert [line["keys"] for line in host.audit.lines()[1:]] == counts
+    assert [line["keys"] for line in host.api.auditor.sink.lines()[1:]] == counts
 
 
 def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember) -> None:
@@ -271,8 +268,8 @@ def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember
     void, due = (encode_lease_expire(term, [7]) for term in (host.term + 1, host.term))
     host.must("Put", m.PutRequest(b"moved"), m.PutResponse)
     host.must("Put", m.PutRequest(keys[0], b"", 7), m.PutResponse)
-    audit_expired(host.audit, *map(host.apply, (void, due, due, due)))
-    lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
+    host.api.auditor.log_expired(*map(host.apply, (void, due, due, due)))
+    lines = [line for line in host.api.auditor.sink.lines() if line["method"] == "LeaseExpire"]
     assert [change["key"].encode() for line in lines for change in line["changes"]] == keys
 
 
@@ -281,16 +278,16 @@ def test_an_expiry_names_only_the_leases_that_it_ended(host: OneMember) -> None:
         host.must("LeaseGrant", m.LeaseGrantRequest(60, lease), m.LeaseGrantResponse)
     host.must("LeaseRevoke", m.LeaseRevokeRequest(7), m.LeaseRevokeResponse)
     for named in ([7, 8], [7, 8], []):
-        audit_expired(host.audit, host.apply(encode_lease_expire(host.term, named)))
-    lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
+        host.api.auditor.log_expired(host.apply(encode_lease_expire(host.term, named)))
+    lines = [line for line in host.api.auditor.sink.lines() if line["method"] == "LeaseExpire"]
     assert [line["leases"] for line in lines] == [["0000000000000008"]]
 
 
 def ask_as(host: OneMember, login: bytes, method: str, path: str, body: bytes = b"") -> tuple:
     """User and result of a request that comes with ann's certificate, and this login."""
     request = HttpRequest(method, path, "", {b"authorization": login}, body, "ann", "10.0.0.1:5")
-    (gateway if path.startswith("/v3") else plain).handle(host, request, Reply())
-    line = host.audit.lines()[-1]
+    host.api.http.handle(request, Reply())
+    line = host.api.auditor.sink.lines()[-1]
     return line["user"], line["result"]
 
 
@@ -304,7 +301,7 @@ def test_a_login_that_nobody_checks_hides_no_certificate(host: OneMember) -> Non
 
 
 def test_a_login_of_version_2_names_its_user_where_it_is_checked(host: OneMember) -> None:
-    host.audit = Sink(reads=True)
+    host.api.auditor.sink = Sink(reads=True)
     call(host, "/v2/auth/users/root", '{"user":"root","password":"right"}', "PUT")
     call(host, "/v2/auth/enable", "", "PUT")
     assert ask_as(host, basic(b"root:right"), "PUT", "/v2/keys/a") == ("root", "ok")
@@ -316,7 +313,7 @@ def test_v2_changes_are_logged(host: OneMember) -> None:
     call(host, "/v2/keys/a", "value=S3CRET", "PUT")
     call(host, "/v2/keys/a", "", "GET")
     call(host, "/v2/keys/none", "", "DELETE")
-    assert [(line["method"], line["result"]) for line in host.audit.lines()] == [
+    assert [(line["method"], line["result"]) for line in host.api.auditor.sink.lines()] == [
         ("PUT /v2/keys/a", "ok"),
         ("DELETE /v2/keys/none", "HTTP 404"),
     ]
@@ -350,26 +347,23 @@ def test_filters(wanted: AuditFilter, expected: list[str]) -> None:
     assert found == expected
 
 
-def test_writes_that_ended_together_have_the_same_lines() -> None:
-    ann, late = Sender("ann", "10.0.0.1:5"), Sender("", "10.0.0.2:5", lambda: ann)
-    odd = (b'"\n\\', "ü\ufffd".encode(), b"\xff", b"\xff\xff", b"k" * 128)
-    puts = [
-        (key, revision, sender, began_s, encode(m.PutRequest(key, b"S3CRET")), b"")
-        for revision in (1, 1 << 40)
-        for key in (b"app", b"app/", b"app/a", b"app/b", b"app0", *odd)
-        for sender in (ann, late, Sender("bob", "10.0.0.3:5"))
-        for began_s in (1.0, 1.0, 1.0104, 2.5)
-    ]
+@pytest.mark.parametrize(
+    "key", [b"app", b"app/a", b'"\n\\', "ü\ufffd".encode(), b"\xff", b"k" * 128]
+)
+def test_successful_put_has_the_general_description(key: bytes) -> None:
+    message = encode(m.PutRequest(key, b"S3CRET"))
+    general, quick = (AuditedRequest(KV + b"Put", message, NO_SENDER, 1.0) for _ in range(2))
+    quick.answer = encode(m.PutResponse(m.ResponseHeader(1, 2, 1 << 40, 4)))
     for wanted in (
         AuditFilter(),
         AuditFilter(prefixes=(b"app/", b"\xff")),
         AuditFilter(excluded_prefixes=(b"app/", b"\xff")),
         AuditFilter(prefixes=(b"app",), excluded_prefixes=(b"app/a",)),
         AuditFilter(users=frozenset({"ann"})),
-        AuditFilter(excluded_users=frozenset({"ann"})),
     ):
-        one_by_one = [AuditLines(wanted).line(request_of_put(put, 2.0)) for put in puts]
-        assert AuditLines(wanted).lines_of_puts(puts, 2.0) == "".join(one_by_one)
+        expected = AuditLines(wanted).line(general)
+        expected = expected.replace(',"result"', f',"revision":{1 << 40},"result"')
+        assert AuditLines(wanted).line(quick) == expected
 
 
 def test_long_keys_and_damaged_requests() -> None:
@@ -385,7 +379,7 @@ def test_the_revision_is_that_of_the_answer(host: OneMember) -> None:
     sink = Sink()
     for revision in (1, 127, 128, 1 << 40):
         request = AuditedRequest(KV + b"Put", b"\x0a\x01a", NO_SENDER, 1.0)
-        request.answer = host.headers.encode(revision, 3)
+        request.answer = HeaderEncoder(1, 2).encode(revision, 3)
         assert decode(m.PutResponse, request.answer).header.revision == revision
         sink.note(request)
     assert [line["revision"] for line in sink.lines()] == [1, 127, 128, 1 << 40]
@@ -419,5 +413,5 @@ def test_alarms_and_permissions_have_their_kind(
     grant = {"name": "r", "perm": {"permType": number, "key": "YQ=="}}
     call(host, "/v3/maintenance/alarm", json.dumps({"action": 2, "alarm": number}))
     call(host, "/v3/auth/role/grant", json.dumps(grant))
-    ended, granted = host.audit.lines()
+    ended, granted = host.api.auditor.sink.lines()
     assert (ended["alarm"], granted["permission"]) == names

@@ -11,19 +11,11 @@ import pytest
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
-from etcdwire.errors import (
-    AUTH_OLD_REVISION,
-    NO_PASSWORD_USER,
-    PERMISSION_DENIED,
-    ApiError,
-    Code,
-)
+from etcdwire.errors import AUTH_OLD_REVISION, NO_PASSWORD_USER, PERMISSION_DENIED, ApiError, Code
 from etcdwire.own_services import standby as ms
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
 from raftkv.api.pages.http import HttpRequest
-from raftkv.api.pages.plain import handle_v2
-from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.api.v3.watch import WatchStream
 from raftkv.api.waiters import ReadyWaiter
 from raftkv.auth.passwords import hash_password
@@ -179,7 +171,7 @@ def test_a_right_that_another_member_gave_is_good_here_at_once() -> None:
 
 def watching(member: OneMember, caller: Caller) -> tuple[WatchStream, Stream]:
     stream = Stream()
-    watch = WatchStream(member, stream, caller)  # type: ignore[arg-type]
+    watch = WatchStream(member.api.watch, stream, caller)  # type: ignore[arg-type]
     watch.receive(encode(m.WatchRequest(create_request=m.WatchCreateRequest(b"k"))))
     return watch, stream
 
@@ -269,7 +261,7 @@ def test_a_streamed_range_waits_for_a_login_that_another_member_knows_already() 
     member = secured()
     stream = Stream()
     caller = Caller(f"token.{member.applied_index + 1}", "")
-    RangeStream(member, stream, caller).receive(encode(m.RangeRequest(b"k")))  # type: ignore[arg-type]
+    member.service("KV").range_stream(stream, caller).receive(encode(m.RangeRequest(b"k")))  # type: ignore[arg-type]
     member.run_later()
     assert stream.error is None
     member.apply(bytes((CommandKind.PUT,)) + encode(m.PutRequest(b"k", b"v")))
@@ -296,7 +288,7 @@ def test_a_streamed_range_rests_on_rights_that_are_as_new_as_its_values(
     member = secured(LaggingMember)
     member.news = news
     stream = Stream()
-    RangeStream(member, stream, USER).receive(encode(m.RangeRequest(b"k")))  # type: ignore[arg-type]
+    member.service("KV").range_stream(stream, USER).receive(encode(m.RangeRequest(b"k")))  # type: ignore[arg-type]
     assert not stream.sent
     assert stream.error == PERMISSION_DENIED
 
@@ -313,7 +305,7 @@ def test_a_quorum_read_of_v2_rests_on_rights_that_are_as_new_as_its_values(
     def ask() -> HttpAnswer:
         answer = HttpAnswer()
         request = HttpRequest("GET", "/v2/keys/k", "quorum=true", {}, b"", common_name="u")
-        handle_v2(member, request, answer)  # type: ignore[arg-type]
+        member.api.http.v2.handle(request, answer)  # type: ignore[arg-type]
         return answer
 
     assert ask().status == 200
@@ -376,7 +368,7 @@ def test_a_write_of_v2_with_a_password_that_is_changed_while_it_is_checked() -> 
         answer = HttpAnswer()
         headers = {**headers, b"content-type": b"application/x-www-form-urlencoded"}
         request = HttpRequest("PUT", "/v2/keys/k", "", headers, b"value=v")
-        handle_v2(member, request, answer)  # type: ignore[arg-type]
+        member.api.http.v2.handle(request, answer)  # type: ignore[arg-type]
         return answer
 
     answer = put(basic)
@@ -417,7 +409,7 @@ def test_who_is_root_no_more_changes_no_members(
         headers = {b"content-type": b"application/json"}
         body = b'{"peerURLs":["http://h:1"]}'
         request = HttpRequest("POST", "/v2/members", "", headers, body, common_name="u")
-        handle_v2(member, request, reply)  # type: ignore[arg-type]
+        member.api.http.v2.handle(request, reply)  # type: ignore[arg-type]
         assert reply.status == (401 if news else 201)
     assert member.changes_count == (not news)
 
@@ -453,7 +445,7 @@ def test_who_comes_without_a_password_cannot_use_one_over_v2() -> None:
     member.must("UserChangePassword", request, ma.HeaderOnly, ROOT)
     answer = HttpAnswer()
     headers = {b"authorization": b"Basic " + base64.b64encode(b"by-certificate:p")}
-    handle_v2(member, HttpRequest("GET", "/v2/keys/", "", headers, b""), answer)  # type: ignore[arg-type]
+    member.api.http.v2.handle(HttpRequest("GET", "/v2/keys/", "", headers, b""), answer)  # type: ignore[arg-type]
     assert answer.status == 401
 
 

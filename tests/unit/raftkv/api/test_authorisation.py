@@ -5,8 +5,6 @@ in transactions one to five deep): refused wherever the plain operation is.
 
 from __future__ import annotations
 
-from typing import Any, cast
-
 import pytest
 
 from etcdwire import messages as m
@@ -200,7 +198,7 @@ def test_guards_read(member: OneMember, user: str, target: tuple[bytes, bytes]) 
 @pytest.mark.parametrize("target", TARGETS)
 def test_watches(member: OneMember, user: str, target: tuple[bytes, bytes]) -> None:
     stream = Stream()
-    watch = WatchStream(member, stream, Caller("", user))  # type: ignore[arg-type]
+    watch = WatchStream(member.api.watch, stream, Caller("", user))  # type: ignore[arg-type]
     key, end = target
     create = m.WatchCreateRequest(key, end, prev_kv=True)
     watch.receive(encode(m.WatchRequest(create_request=create)))
@@ -306,7 +304,7 @@ def test_leases_of_others_are_neither_kept_alive_nor_listed() -> None:
     asked = encode(m.LeaseKeepAliveRequest(7))
     for caller, is_open in ((stranger, False), (owner, True), (root, True)):
         stream = Stream()
-        KeepAliveStream(cast(Any, member), stream, caller).receive(asked)
+        KeepAliveStream(member.service("Lease"), stream, caller).receive(asked)
         assert (stream.is_open, len(stream.sent)) == (is_open, int(is_open))
         assert stream.error == (None if is_open else PERMISSION_DENIED)
     seen = [

@@ -1,5 +1,7 @@
 """A call in a batch ends as it would alone: the same answer, state, counts and audit lines."""
 
+import enum
+import marshal
 import random
 from types import SimpleNamespace
 
@@ -7,20 +9,21 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
-from etcdwire.errors import PERMISSION_DENIED
-from etcdwire.hot import encode_field
+from etcdwire.errors import PERMISSION_DENIED, Code, RequestError
 from etcdwire.protobuf import encode
 from etcdwire.usual_txn import read_usual_txn
-from raftkv.api.audit.lines import request_of_put
-from raftkv.api.batches import Shape, call_batch
-from raftkv.api.dispatch import Dispatcher
+from raftkv.api.access import Caller
+from raftkv.api.dispatch import Client
 from raftkv.api.services import UNARY_BY_PATH
 from raftkv.auth import policy
 from raftkv.auth.rights import Rights
 from raftkv.auth.state import AuthOp
-from tests.kit.one_member import Answer, OneMember
+from raftkv.server.workers import frames as f
+from raftkv.server.workers.gathered import GatheredCalls
+from tests.kit.one_member import OneMember
 from tests.unit.raftkv.api.test_auth import LaggingMember, change, lagging, secured
 
+Shape = enum.Enum("Shape", "PUT TXN READ LOCAL_READ")
 USERS = ("root", "u", "nobody", "")
 METHODS = {Shape.PUT: b"Put", Shape.TXN: b"Txn", Shape.READ: b"Range", Shape.LOCAL_READ: b"Range"}
 REVOCATION = AuthOp.USER_REVOKE_ROLE, ma.AuthUserRevokeRoleRequest("u", "r")
@@ -34,38 +37,10 @@ class Sink:
     def note(self, request):
         self.noted.append((request.path, request.message, request.sender.user, request.error))
 
-    def note_put(self, put):
-        self.note(request_of_put(put, 0))
 
-
-class Carrier:
-    """One connection for each user."""
-
-    def __init__(self, host):
-        self.host = host
-        self.answers = {}
-        self.alone_count = 0
-
-    def find_client(self, connection, _slot):
-        client = SimpleNamespace(common_name=USERS[connection], remote="there")
-        return Dispatcher(self.host, client, connection), {}
-
-    def answer(self, _connection, request, revision, body):
-        assert request not in self.answers
-        self.answers[request] = self.host.headers.encode(revision, self.host.term) + body
-
-    def answer_whole(self, _connection, request, message):
-        self.alone_count += 1
-        self.answers[request] = message
-
-    def answer_reads(self, revision, rows):
-        for connection, request, row in zip(*[iter(rows)] * 3, strict=True):
-            found = encode_field(b"\x12", row) + b"\x20\x01" if row else b""
-            self.answer(connection, request, revision, found)
-
-    def refuse(self, _connection, request, error):
-        assert request not in self.answers
-        self.answers[request] = error
+def find_client(connection, _slot):
+    """Each user has one connection."""
+    return Client(connection, USERS[connection], "there"), {}
 
 
 def make_txn(guarded, read, written, deleted):
@@ -91,28 +66,37 @@ def make_message(shape, key):
 
 
 def serve_together(host, shape, calls):
-    carrier = Carrier(host)
-    items = [
-        (
-            USERS.index(user),
-            0,
-            number,
-            message,
-            read_usual_txn(message) if shape is Shape.TXN else None,
-        )
-        for number, (user, message) in enumerate(calls)
-    ]
-    call_batch(host, carrier, shape, items)
-    return [carrier.answers[number] for number in range(len(calls))], carrier.alone_count
+    """Send the calls in one frame, as a worker does, and return their responses and errors."""
+    output, values, answers = [], [], {}
+    link = SimpleNamespace(output=output, send=output.append, touch=lambda: None)
+    for number, (user, message) in enumerate(calls):
+        txn = read_usual_txn(message) if shape is Shape.TXN else None
+        values += USERS.index(user), 0, number, message, txn
+    gathered = GatheredCalls(host.api.dispatcher, link, find_client)
+    gathered.take(f.GATHERED[b"/etcdserverpb.KV/" + METHODS[shape]], marshal.dumps(values))
+    gathered.flush()
+    for frame in output:
+        kind, _, _, request, _ = f.HEADER.unpack_from(frame)
+        found = f.load_values(frame[f.HEADER.size :])
+        if kind == f.REFUSAL:
+            found = 0, request, RequestError(Code(found[0]), found[1])
+        assert not answers.keys() & found[1::3]
+        answers.update(zip(found[1::3], found[2::3], strict=True))
+    return [answers[number] for number in range(len(calls))]
 
 
 def serve_alone(host, shape, user, message):
-    answer = Answer()
-    dispatcher, metadata = Carrier(host).find_client(USERS.index(user), 0)
-    dispatcher.call(
-        UNARY_BY_PATH[b"/etcdserverpb.KV/" + METHODS[shape]], metadata, answer, message
-    )
+    method = UNARY_BY_PATH[b"/etcdserverpb.KV/" + METHODS[shape]]
+    answer = host.call_bytes(method, message, Caller("", user))
     return answer.error or answer.body
+
+
+def is_allowed(rights, txn):
+    try:
+        policy.check_txn(rights, txn)
+    except RequestError:
+        return False
+    return True
 
 
 @pytest.mark.parametrize("shape", Shape)
@@ -124,38 +108,37 @@ def test_each_call_ends_as_it_would_alone(shape, make, trait):
     for host in (together, alone):
         serve_alone(host, Shape.PUT, "root", make_message(Shape.PUT, b"k"))
         host.is_full = trait == "full"
-        host.audit = Sink(reads="reads" in trait) if "audited" in trait else None
+        host.api.auditor.sink = Sink(reads="reads" in trait) if "audited" in trait else None
     counter.to_time = 2 if trait == "timed" else 0
     calls = [(user, make_message(shape, key)) for user in USERS for key in (b"k", b"l")]
-    answers, alone_count = serve_together(together, shape, calls)
+    answers = serve_together(together, shape, calls)
     assert answers == [serve_alone(alone, shape, *call) for call in calls]
     assert counter.started == counter.ok + sum(counter.failed.values()) == len(calls)
     assert counter.ok == sum(isinstance(answer, bytes) for answer in answers)
-    if together.audit:
-        assert sorted(together.audit.noted) == sorted(alone.audit.noted)
-    else:
-        assert alone_count == len(counter.durations) == (2 if trait == "timed" else 0)
+    if together.api.auditor.sink:
+        assert sorted(together.api.auditor.sink.noted) == sorted(alone.api.auditor.sink.noted)
+    assert len(counter.durations) == (2 if trait == "timed" else 0)
 
 
 @pytest.mark.parametrize("shape", [Shape.PUT, Shape.TXN])
-def test_a_right_that_ends_before_the_batch_is_applied_writes_nothing(shape):
+def test_revocation_voids_a_proposed_batch(shape):
     host = secured()
     host.before_apply = lambda: change(host, *REVOCATION)
     calls = [("u", make_message(shape, b"k")), ("root", make_message(shape, b"l"))]
-    (denied, served), _ = serve_together(host, shape, calls)
+    denied, served = serve_together(host, shape, calls)
     assert denied == PERMISSION_DENIED
     assert isinstance(served, bytes)
     assert host.machine.kv.latest(b"k") is None
 
 
-def test_a_read_is_judged_by_the_rights_behind_its_round():
+def test_read_uses_the_permissions_after_its_barrier():
     losing, calls = secured(LaggingMember), [("u", make_message(Shape.READ, b"k"))]
     losing.news = REVOCATION
-    assert serve_together(losing, Shape.READ, calls)[0] == [PERMISSION_DENIED]
-    assert isinstance(serve_together(lagging(), Shape.READ, calls)[0][0], bytes)
+    assert serve_together(losing, Shape.READ, calls) == [PERMISSION_DENIED]
+    assert isinstance(serve_together(lagging(), Shape.READ, calls)[0], bytes)
 
 
-def test_a_usual_transaction_needs_the_rights_of_any_other():
+def test_both_txn_decoders_need_the_same_permissions():
     chance, keys, verdicts = random.Random(1), [b"a", b"a\0", b"b", b"c", b"d"], set()
     for _ in range(500):
         ends = [b"", b"\0", *keys]
@@ -164,11 +147,7 @@ def test_a_usual_transaction_needs_the_rights_of_any_other():
             for _ in range(6)
         ]
         rights, request = Rights(granted, is_root=False), make_txn(*chance.choices(keys, k=4))
-        is_allowed = policy.may_run_usual_txn(rights, read_usual_txn(encode(request)))
-        verdicts.add(is_allowed)
-        if is_allowed:
-            policy.check_txn(rights, request)
-        else:
-            with pytest.raises(type(PERMISSION_DENIED)):
-                policy.check_txn(rights, request)
+        verdict = is_allowed(rights, request)
+        assert is_allowed(rights, read_usual_txn(encode(request))) == verdict
+        verdicts.add(verdict)
     assert verdicts == {False, True}

@@ -11,13 +11,12 @@ import pytest
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
-from etcdwire.errors import HTTP_STATUS, NO_LEADER, Code
+from etcdwire.errors import HTTP_STATUS, Code
 from etcdwire.http import grpc
 from etcdwire.protobuf import encode
 from etcdwire.texts.json_v3 import dumps
 from kvclient.connections.connection import request_headers
 from raftkv.api.access import Caller, Level
-from raftkv.api.host import Limits
 from raftkv.api.measures import metrics
 from raftkv.api.services import STREAMED, UNARY, UNARY_BY_PATH
 from raftkv.server.settings.client_policy import ClientPolicy
@@ -82,7 +81,7 @@ class Member:
             path = f"/v3{method.gateway}".encode()
             headers = ((b":method", b"POST"), (b":scheme", b"http"), (b":path", path))
         if timeout is not None:
-            self.host.call_later = self.end.loop.call_later
+            self.host.scheduler.call_later = self.end.loop.call_later
             headers += ((b"grpc-timeout", timeout),)
         return self.send(headers, body)
 
@@ -104,7 +103,7 @@ class Member:
         return must("Authenticate", login, ma.AuthenticateResponse).token
 
     def read_metric(self, name):
-        lines = metrics.render(self.host).decode().splitlines()
+        lines = metrics.render(self.host.api.http.metric_sources).decode().splitlines()
         return next(int(line.split()[-1]) for line in lines if line.startswith(f"{name} "))
 
 
@@ -197,8 +196,7 @@ def test_observe_outlives_its_token_but_not_its_right(transport):
 
     def change_users(name, request):
         host.must(name, request, ma.HeaderOnly, ROOT)
-        for listener in list(host.watch_streams):
-            listener.recheck()
+        host.subscribers.deliver()
         member.end.loop.run(0.1)
 
     host.now_ms += 24 * 3600 * 1000
@@ -214,7 +212,7 @@ def test_observe_outlives_its_token_but_not_its_right(transport):
 )
 def test_json_has_the_size_limits_of_grpc_however_it_escapes(size, code):
     member = Member()
-    member.host.limits = Limits(128, 15_728, 2 << 30)
+    member.host.limits.max_request_bytes = 15_728
     value = base64.b64encode((b"\xff" + bytes(2)) * (size // 3)).replace(b"/", rb"\/")
     stream = member.post("/v3/kv/put", b'{"key":"aw==","value":"%b"}' % value)
     assert code_of(stream) == code
@@ -226,8 +224,7 @@ def test_a_json_stream_error_has_the_fields_that_lua_resty_etcd_reads():
     stream = member.open(
         WATCH, "json", m.WatchRequest(m.WatchCreateRequest(b"k")), hasleader="true"
     )
-    (open_stream,) = member.host.streams_needing_leader
-    open_stream.finish(NO_LEADER)
+    member.host.api.dispatcher.end_streams_needing_leader()
     member.end.loop.run(0.1)
     assert json.loads(stream.data.splitlines()[-1])["error"] == {
         "code": 14,
@@ -246,7 +243,7 @@ def test_a_stream_ends_with_the_same_code(method, transport, end):
     stream = member.send_body(method, transport, serialize(request, transport), b"1S")
     assert code_of(stream) is None
     if end == "shutdown":
-        member.host.open_streams.stop()
+        member.host.api.dispatcher.stop()
     member.end.loop.run(1)
     code = Code.UNAVAILABLE if end == "shutdown" else Code.DEADLINE_EXCEEDED
     assert code_of(stream) == code
@@ -256,7 +253,7 @@ def test_a_stream_ends_with_the_same_code(method, transport, end):
 @pytest.mark.parametrize(("method", "transport"), ENDLESS)
 def test_no_stream_starts_during_a_shutdown(method, transport):
     member = Member()
-    member.host.open_streams.stop()
+    member.host.api.dispatcher.stop()
     assert member.call(method, transport) == Code.UNAVAILABLE
 
 

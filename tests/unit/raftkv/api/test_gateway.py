@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import json
 import re
-from functools import partial
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
-from raftkv.api.pages import plain
 from tests.kit.one_member import OneMember
 from tests.unit.raftkv.server.protocols.test_http1 import Talk
 
 
 def ask(path: str, body: bytes) -> tuple[int, Any]:
     """(status, document)."""
-    talk = Talk(partial(plain.handle, cast(Any, OneMember())))
+    talk = Talk(OneMember().api.http.handle)
     head = b"POST %s HTTP/1.0\r\nContent-Length: %d\r\n\r\n" % (path.encode(), len(body))
     head, _, answer = talk.say(head + body).partition(b"\r\n\r\n")
     return int(head.split()[1]), json.loads(answer)
@@ -53,14 +51,14 @@ def renewed(answer: bytes) -> list[str]:
 
 def test_one_request_keeps_several_leases_alive() -> None:
     body = b'{"ID":1}\n{"ID":"2"}{"ID":3}'
-    talk = Talk(partial(plain.handle, cast(Any, OneMember())))
+    talk = Talk(OneMember().api.http.handle)
     answer = talk.say(KEEP_ALIVE + b"Content-Length: %d\r\n\r\n" % len(body) + body)
     assert renewed(answer) == ["1", "2", "3"]
     assert answer.endswith(b"\r\n0\r\n\r\n")
 
 
 def test_each_keep_alive_is_answered_when_it_comes() -> None:
-    talk = Talk(partial(plain.handle, cast(Any, OneMember())))
+    talk = Talk(OneMember().api.http.handle)
     talk.say(KEEP_ALIVE + b"Transfer-Encoding: chunked\r\n\r\n")
     for lease in (b"1", b"2"):
         assert renewed(talk.say(b'8\r\n{"ID":%b}\r\n' % lease)) == [lease.decode()]
@@ -71,7 +69,7 @@ def test_each_keep_alive_is_answered_when_it_comes() -> None:
     ("body", "status"), [(b"", 200), (b'{"ID":"x"}', 400), (b'{"ID":7', 400), (b"[]", 400)]
 )
 def test_nothing_is_kept_alive_without_a_lease(body: bytes, status: int) -> None:
-    talk = Talk(partial(plain.handle, cast(Any, OneMember())))
+    talk = Talk(OneMember().api.http.handle)
     answer = talk.say(KEEP_ALIVE + b"Content-Length: %d\r\n\r\n" % len(body) + body)
     assert answer.startswith(b"HTTP/1.1 %d " % status)
     assert not renewed(answer)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-from functools import partial
-from typing import Any, cast
 
 import pytest
 
@@ -12,7 +10,6 @@ from etcdwire.errors import Code
 from etcdwire.messages import AlarmType
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
-from raftkv.api.pages import plain
 from raftkv.api.v3 import health as grpc_health
 from raftkv.api.v3.health import HealthCheckRequest, HealthCheckResponse, Status
 from raftkv.values import NO_MEMBER
@@ -22,7 +19,7 @@ from tests.unit.raftkv.server.protocols.test_http1 import Talk
 
 def ask(member: OneMember, line: str) -> tuple[int, bytes]:
     """(status, body)."""
-    talk = Talk(partial(plain.handle, cast(Any, member)))
+    talk = Talk(member.api.http.handle)
     head, _, body = talk.say(f"{line} HTTP/1.0\r\n\r\n".encode()).partition(b"\r\n\r\n")
     return int(head.split()[1]), body
 

@@ -13,7 +13,6 @@ from etcdwire import messages_lock as ml
 from etcdwire.protobuf import Message
 from raftkv.api.access import ATTEMPTS_MAX, Caller
 from raftkv.api.pages.http import HttpRequest
-from raftkv.api.pages.plain import handle_v2
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.state import AuthOp
 from raftkv.auth.v2_state import V2AuthOp
@@ -142,5 +141,5 @@ def test_requests_of_version_2(
         headers = {b"authorization": login} if login else {}
         answers.append(HttpAnswer())
         request = HttpRequest(method, path, query, headers, b"", name)
-        handle_v2(cast(Any, member), request, cast(Any, answers[-1]))
+        member.api.http.v2.handle(request, cast(Any, answers[-1]))
     assert answers[0] == answers[1]

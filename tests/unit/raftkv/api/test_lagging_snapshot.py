@@ -20,6 +20,7 @@ def begin(leader_id):
     reads, stream = [], Stream()
     host = Mock(member_id=OWN, leader_id=leader_id, read=reads.append)
     host.machine.auth.enabled = False
+    host.consensus = host.backend = host
     SnapshotStream(host, stream, Caller()).receive(b"")
     return host, reads, stream
 

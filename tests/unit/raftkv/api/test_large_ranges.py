@@ -11,15 +11,14 @@ import pytest
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError
+from etcdwire.hot import HeaderEncoder
 from etcdwire.protobuf import Message, decode, encode
 from raftkv.api import limits
 from raftkv.api.access import Caller
-from raftkv.api.audit.calls import audit
 from raftkv.api.audit.lines import NO_SENDER
 from raftkv.api.services import RANGE_PATH
 from raftkv.api.turns import choose_pause_s
 from raftkv.api.v3 import large_ranges
-from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.server.protocols.grpc_calls import UnaryCall
 from raftkv.store.range_walk import RangeWalk
 from raftkv.store.txn import apply_txn
@@ -96,11 +95,11 @@ def test_an_answer_that_no_message_can_hold_is_refused_and_keeps_no_history() ->
         streams={1: None},
     )
     carrier = Mock(session=session, expired=set(), begun={})
-    member.audit = sink = Sink(reads=True)
+    member.api.auditor.sink = sink = Sink(reads=True)
     request = m.RangeRequest(b"k", b"l")
     call = UnaryCall(carrier, 1, member.metrics.methods[RANGE_PATH])
-    call = audit(member, call, RANGE_PATH, encode(request), NO_SENDER)
-    large_ranges.answer(member, 0, call, request)
+    call = member.audit(call, RANGE_PATH, encode(request), NO_SENDER)
+    member.service("KV").reader.large.respond(0, call, request)
     (walk,) = [one for one in gc.get_referrers(member.machine.kv) if isinstance(one, RangeWalk)]
     walk.size_bytes += 1 << 32  # as if the values were large
     member.deliver()
@@ -139,7 +138,7 @@ class SlowStream(Stream):
 def test_a_slow_client_gets_no_more_than_it_takes() -> None:
     member = filled()
     stream = SlowStream()
-    call = RangeStream(member, stream, Caller())  # type: ignore[arg-type]
+    call = member.service("KV").range_stream(stream, Caller())  # type: ignore[arg-type]
     call.receive(encode(m.RangeRequest(b"k", b"l")))
     for _ in range(200):
         member.run_later()
@@ -166,7 +165,7 @@ def test_no_rows_are_one_message() -> None:
     member = filled()
     stream = SlowStream()
     stream.is_slow = False
-    RangeStream(member, stream, Caller()).receive(  # type: ignore[arg-type]
+    member.service("KV").range_stream(stream, Caller()).receive(  # type: ignore[arg-type]
         encode(m.RangeRequest(b"nothing"))
     )
     while member.later:
@@ -181,7 +180,7 @@ def streamed(member: OneMember, request: m.RangeRequest) -> m.RangeResponse | Ap
     """All messages of a stream merged, or its error."""
     stream = Stream()
     try:
-        RangeStream(member, stream, Caller()).receive(encode(request))
+        member.service("KV").range_stream(stream, Caller()).receive(encode(request))
     except ApiError as error:
         return error
     while member.later:
@@ -244,7 +243,7 @@ def inner_of(body: bytes) -> bytes:
 def test_who_stops_taking_altogether_loses_the_answer_and_pins_nothing() -> None:
     member = filled()
     stream = SlowStream()
-    call = RangeStream(member, stream, Caller())  # type: ignore[arg-type]
+    call = member.service("KV").range_stream(stream, Caller())  # type: ignore[arg-type]
     call.receive(encode(m.RangeRequest(b"k", b"l")))
     big = [b"x" * limits.PENDING_BYTES * 2]
     stream.sent += big
@@ -314,7 +313,7 @@ def test_a_transaction_that_only_reads_takes_turns_and_sees_one_revision(
     while member.later:
         kv.compactor.prune(KEYS)
         member.run_later()
-    assert answer.body == member.headers.encode(revision, member.term) + body
+    assert answer.body == HeaderEncoder(1, 2).encode(revision, member.term) + body
     assert not kv.compactor._pinned
 
 

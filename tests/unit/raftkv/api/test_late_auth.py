@@ -16,7 +16,6 @@ from etcdwire.own_services.usage import USAGE_PATH, UsageRequest
 from etcdwire.protobuf import Message, encode
 from raftkv.api.access import Caller, Level
 from raftkv.api.pages.http import HttpRequest
-from raftkv.api.pages.plain import handle_v2
 from raftkv.api.services import UNARY_BY_PATH
 from raftkv.api.v3.snapshot import SnapshotStream
 from raftkv.api.waiters import ReadyWaiter
@@ -65,7 +64,7 @@ def laggard() -> OneOfTwo:
     """Auth is on, as this member learns when it asks the others for anything."""
     member = secured(OneOfTwo)
     change(member, AuthOp.DISABLE, ma.Nothing())
-    member.strict_reconfig = False
+    member.service("Cluster").settings.strict_reconfig = False
     member.news = lambda one: change(one, AuthOp.ENABLE, ma.Nothing())
     return member
 
@@ -86,7 +85,7 @@ def test_nobody_changes_members_by_version_2(method: str, rest: str) -> None:
     member, reply = laggard(), HttpAnswer()
     headers, body = {b"content-type": b"application/json"}, b'{"peerURLs":["http://h:1"]}'
     request = HttpRequest(method, f"/v2/members{rest}", "", headers, body)
-    handle_v2(cast(Any, member), request, cast(Any, reply))
+    member.api.http.v2.handle(request, cast(Any, reply))
     assert (reply.status, member.changes_count) == (401, 0)
 
 
@@ -109,7 +108,7 @@ def test_a_snapshot_is_for_who_is_root_when_it_is_written(was_on: bool, caller: 
     change(member, AuthOp.USER_GRANT_ROLE, ma.AuthUserGrantRoleRequest("u", "root"))
     if was_on and caller.common_name:
         member.catch_up()
-    SnapshotStream(cast(Any, member), stream, caller).receive(b"")
+    SnapshotStream(member.service("Maintenance"), stream, caller).receive(b"")
     member.catch_up()
     change(member, AuthOp.USER_REVOKE_ROLE, ma.AuthUserRevokeRoleRequest("u", "root"))
     file = Mock(size_bytes=6, next_chunk=Mock(side_effect=[b"secret", None]))
@@ -125,7 +124,7 @@ def test_a_snapshot_is_not_for_a_login_with_a_former_password(changed: str) -> N
     member, stream = laggard(), Stream()
     member.catch_up()
     member.machine.tokens.assign("token", "root")
-    SnapshotStream(cast(Any, member), stream, Caller("token")).receive(b"")
+    SnapshotStream(member.service("Maintenance"), stream, Caller("token")).receive(b"")
     change(member, AuthOp.USER_CHANGE_PASSWORD, ma.AuthUserChangePasswordRequest(changed))
     member.give(Mock(size_bytes=0, next_chunk=lambda: None))
     assert (stream.error == PERMISSION_DENIED) == (changed == "root")

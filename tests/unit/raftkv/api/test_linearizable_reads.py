@@ -14,7 +14,7 @@ from etcdwire import messages_lock as ml
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT
 from etcdwire.protobuf import Message, decode, encode
 from raftkv.api.access import Caller, Level
-from raftkv.api.v3.lock import Observation
+from raftkv.api.v3.lock import ObserveStream
 from raftkv.api.waiters import ReadyWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
@@ -158,7 +158,7 @@ def test_who_waits_for_a_lock_is_answered_if_a_copy_has_begun_and_nobody_leads()
 def test_an_observer_is_first_sent_the_current_leader() -> None:
     member = Unconfirmed()
     stream = Stream()
-    observation = Observation(member, stream, Caller())  # type: ignore[arg-type]
+    observation = ObserveStream(member.api.lock, stream, Caller())  # type: ignore[arg-type]
     observation.receive(encode(ml.LeaderRequest(b"e")))
     member.must("Put", m.PutRequest(b"e/1", b"new"), m.PutResponse)
     assert not stream.sent

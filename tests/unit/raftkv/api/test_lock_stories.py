@@ -17,6 +17,7 @@ import pytest
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import decode, encode
+from raftkv.api.access import Caller
 from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.codecs.commands import CommandKind, encode_compact, encode_grant
 from raftkv.replica.effects import Rejected, Rejection
@@ -108,7 +109,7 @@ class Candidate:
                 else ml.CampaignRequest(b"l", self.lease, value)
             )
             self.asking = Leaving()
-            METHODS[method].handler(member, self.asking, encode(request))  # type: ignore[arg-type]
+            member.call_bytes(METHODS[method], encode(request), Caller(), self.asking)
             return
         if self.is_holding:
             self.unlocking = member.call("Unlock", ml.UnlockRequest(self.key))

@@ -6,9 +6,10 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
+from etcdwire.hot import HeaderEncoder
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
-from raftkv.api.v3.lock import PROMPT_MS, Observation
+from raftkv.api.v3.lock import PROMPT_MS, ObserveStream
 from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.codecs.commands import encode_grant
 from raftkv.replica.effects import Rejected, Rejection
@@ -97,7 +98,7 @@ def test_a_place_that_has_become_the_first_is_given_up_only_at_once(trouble: str
         member.now_ms += 2 * PROMPT_MS * (trouble == "slow")
 
     member.before_apply = unlock
-    member.was_out_of_touch = trouble == "out of touch"
+    member.was_recently_leaderless = trouble == "out of touch"
     assert gone.closed is not None
     gone.closed()
     member.deliver()
@@ -112,7 +113,7 @@ def test_a_member_that_is_cut_off_leaves_the_first_place_to_its_caller(
     lock(member, 1)
     waiting = lock(member, 2)
     member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
-    member.was_out_of_touch = True
+    member.was_recently_leaderless = True
     with monkeypatch.context() as patch:
         patch.setattr(member, "read", lambda one: one.rejected(Rejected([], Rejection.NO_LEADER)))
         member.deliver()
@@ -192,7 +193,7 @@ def test_a_change_is_answered_with_its_own_revision(
     result, changed_at = member.apply(command), member.machine.kv.revision
     member.must("Put", m.PutRequest(b"other"), m.PutResponse)
     waiter.applied(result)
-    assert answer.body == member.headers.encode(changed_at, member.term)
+    assert answer.body == HeaderEncoder(1, 2).encode(changed_at, member.term)
 
 
 def test_a_lock_that_was_won_at_once_is_taken_again_without_a_write() -> None:
@@ -242,7 +243,7 @@ def test_a_candidate_that_resigned_meanwhile_does_not_come_back() -> None:
 def test_observers_see_values_that_are_proclaimed_at_once() -> None:
     member = with_leases(1)
     stream = Stream()
-    observation = Observation(member, stream, Caller())  # type: ignore[arg-type]
+    observation = ObserveStream(member.api.lock, stream, Caller())  # type: ignore[arg-type]
     observation.receive(encode(ml.LeaderRequest(b"e")))
     leader = member.must("Campaign", ml.CampaignRequest(b"e", 1, b"a"), ml.CampaignResponse).leader
     member.deliver()
@@ -256,7 +257,7 @@ def test_observers_see_values_that_are_proclaimed_at_once() -> None:
 def test_observers_see_every_leader_and_value() -> None:
     member = with_leases(2)
     stream = Stream()
-    observation = Observation(member, stream, Caller())  # type: ignore[arg-type]
+    observation = ObserveStream(member.api.lock, stream, Caller())  # type: ignore[arg-type]
     observation.receive(encode(ml.LeaderRequest(b"e")))
     first = member.must("Campaign", ml.CampaignRequest(b"e", 1, b"a"), ml.CampaignResponse)
     member.deliver()
@@ -326,7 +327,7 @@ def test_a_crowd_shares_each_look_at_its_queue() -> None:
     assert member.count_looked() <= 2 * count
     streams = [Stream() for _ in calls]
     for number, stream in enumerate(streams):
-        observation = Observation(member, stream, Caller())  # type: ignore[arg-type]
+        observation = ObserveStream(member.api.lock, stream, Caller())  # type: ignore[arg-type]
         observation.receive(encode(ml.LeaderRequest(b"e%d" % (number % 2))))
     member.call("LeaseRevoke", m.LeaseRevokeRequest(1))
     assert member.count_looked() <= 2 * count

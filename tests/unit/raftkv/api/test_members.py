@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from raftkv.api.v2.members import encode_members
-from raftkv.api.v3.cluster import wire_members
 from raftkv.values import Member, MemberId, Membership
 from tests.kit.one_member import OneMember
 
@@ -21,6 +19,8 @@ class Unpublished(OneMember):
 
 def test_a_member_that_serves_names_itself_though_it_has_not_told_the_others_yet() -> None:
     host = Unpublished()
-    rows = wire_members(host)  # type: ignore[arg-type]
+    rows = host.service("Cluster").describe_members()  # type: ignore[arg-type]
     assert [(row.name, row.clientURLs) for row in rows] == [("m", ["http://c"]), ("", [])]
-    assert b'"clientURLs":["http://c"]' in encode_members(host).replace(b" ", b"")  # type: ignore[arg-type]
+    assert b'"clientURLs":["http://c"]' in host.api.http.v2.members.encode_members().replace(
+        b" ", b""
+    )  # type: ignore[arg-type]

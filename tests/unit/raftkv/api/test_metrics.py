@@ -15,7 +15,9 @@ from tests.kit.one_member import OneMember, Stream
 
 
 def read(member: Any, name: str) -> int:
-    found = re.search(rf"^{name} (\d+)$", render(member).decode(), re.MULTILINE)
+    found = re.search(
+        rf"^{name} (\d+)$", render(member.api.http.metric_sources).decode(), re.MULTILINE
+    )
     assert found is not None
     return int(found[1])
 
@@ -31,7 +33,7 @@ def test_expired_keys_of_v2() -> None:
 
 def test_events_that_a_client_does_not_take() -> None:
     member, stream = OneMember(), Stream()
-    watch = WatchStream(member, stream, Caller())  # type: ignore[arg-type]
+    watch = WatchStream(member.api.watch, stream, Caller())  # type: ignore[arg-type]
     watch.receive(encode(m.WatchRequest(create_request=m.WatchCreateRequest(b"k"))))
     name = "etcd_debugging_mvcc_pending_events_total"
     stream.is_read = False

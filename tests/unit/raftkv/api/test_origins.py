@@ -93,7 +93,7 @@ def test_an_origin_beside_the_named_ones_is_foreign() -> None:
     assert ask("PUT", cors="http://b", host=b"h", origin=EVIL).status == 403
 
 
-def test_a_streamed_answer_says_so_too() -> None:
+def test_streamed_response_has_cors_header() -> None:
     answer = Answer()
 
     def streaming(request: HttpRequest, reply: HttpReply) -> None:

@@ -12,7 +12,6 @@ from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire.protobuf import Message
 from raftkv.api.access import Caller
-from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
 from tests.kit.one_member import METHODS, HttpAnswer, OneMember
 
@@ -64,5 +63,5 @@ def test_what_is_no_message_is_refused_when_the_call_is_repeated() -> None:
 def test_what_is_beyond_python_s_own_limits_is_refused(path: str, query: str, body: bytes) -> None:
     member: Any = OneMember()
     answer: Any = HttpAnswer()
-    plain.handle(member, HttpRequest("POST", path, query, {}, body), answer)
+    member.api.http.handle(HttpRequest("POST", path, query, {}, body), answer)
     assert answer.status == 400

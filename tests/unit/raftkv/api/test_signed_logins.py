@@ -8,7 +8,6 @@ import itertools
 import json
 import math
 import random
-from typing import Any, cast
 
 import pytest
 
@@ -24,7 +23,7 @@ NAMES = ("ann", "bob")
 
 
 def logins_of(host: OneMember) -> JwtLogins:
-    return JwtLogins(cast("Any", host), JwtTokens("HS256", b"", SECRET, 60), lambda: 0.0)
+    return JwtLogins(host.machine, JwtTokens("HS256", b"", SECRET, 60), lambda: 0.0)
 
 
 class History:

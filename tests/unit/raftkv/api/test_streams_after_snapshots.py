@@ -13,19 +13,16 @@ from etcdwire import messages_lock as ml
 from etcdwire.own_services.usage import UsageRequest
 from etcdwire.protobuf import encode
 from raftkv.api.access import Caller
-from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
-from raftkv.api.v3.lock import Observation
-from raftkv.api.v3.watch import WatchStream
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.v2_state import V2AuthOp
 from raftkv.replica.state.standby import COPY_INCOMPLETE, Phase
-from tests.kit.one_member import HttpAnswer, OneMember, Stream
+from tests.kit.one_member import OBSERVE, WATCH, HttpAnswer, OneMember, Stream
 
 ROOT, USER = Caller("", "root"), Caller("", "u")
 ASKED = {
-    Observation: ml.LeaderRequest(b"e"),
-    WatchStream: m.WatchRequest(m.WatchCreateRequest(b"e/", b"e0")),
+    OBSERVE: ml.LeaderRequest(b"e"),
+    WATCH: m.WatchRequest(m.WatchCreateRequest(b"e/", b"e0")),
 }
 
 
@@ -53,14 +50,13 @@ def install(member: OneMember, leader: OneMember) -> None:
     watchers: Any = machine.hub.take_all(seen)
     for watcher in watchers:
         watcher.stream.catch_up_later(watcher)
-    for stream in list(member.watch_streams):
-        stream.recheck()
+    member.subscribers.deliver()
     member.deliver()
 
 
 def open_stream(member: Any, kind: Any) -> Stream:
     stream = Stream()
-    kind(member, stream, USER).receive(encode(ASKED[kind]))
+    member.open_stream(kind, stream, USER).receive(encode(ASKED[kind]))
     return stream
 
 
@@ -78,7 +74,7 @@ def test_a_value_is_shown_by_the_rights_that_came_with_it(kind: type, is_revoked
 
 def test_an_observer_of_a_standby_that_is_being_filled_again() -> None:
     member, leader = secured(), secured()
-    stream = open_stream(member, Observation)
+    stream = open_stream(member, OBSERVE)
     leader.machine.standby.phase = Phase.COPYING
     install(member, leader)
     assert stream.error == COPY_INCOMPLETE
@@ -105,7 +101,7 @@ def test_a_login_of_version_2_that_is_being_checked(make: Any, is_revoked: bool)
     member.holds_aside = True
     answer: Any = HttpAnswer()
     headers = {b"authorization": b"Basic " + b64encode(b"u:p")}
-    plain.handle(member, HttpRequest("GET", "/v2/keys/k", "", headers, b""), answer)
+    member.api.http.handle(HttpRequest("GET", "/v2/keys/k", "", headers, b""), answer)
     if is_revoked and make is secured:
         change = ma.AuthUserChangePasswordRequest("u", "other")
         leader.must("UserChangePassword", change, ma.HeaderOnly, ROOT)

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import cast
 
 import pytest
 
 from etcdwire.errors import ApiError
-from raftkv.api.host import Host
-from raftkv.api.v3.cluster import check_quorum_after_add, check_quorum_after_remove
 from raftkv.replica.views import FollowerProgress
 from raftkv.values import Index, Member, MemberId, Membership
 from tests.kit.one_member import OneMember
@@ -30,7 +27,7 @@ class OneOfFive(OneMember):
     def membership(self) -> Membership:
         return Membership({i: Member(i, f"m{i}") for i in map(MemberId, range(1, 6))})
 
-    def peer_trouble(self, member_id: MemberId) -> str:
+    def trouble(self, member_id: MemberId) -> str:
         return "connection refused" if self.is_disconnected and member_id in self.gone else ""
 
     def progress(self) -> dict[MemberId, FollowerProgress]:
@@ -42,17 +39,17 @@ class OneOfFive(OneMember):
 def test_whoever_is_asked_keeps_the_members_that_the_quorum_needs(leads: bool) -> None:
     host = OneOfFive({4, 5}, leads=leads)
     with pytest.raises(ApiError, match="unhealthy cluster"):
-        check_quorum_after_remove(cast(Host, host), MemberId(3))
-    check_quorum_after_remove(cast(Host, host), MemberId(4))
+        host.service("Cluster").check_quorum_after_remove(MemberId(3))
+    host.service("Cluster").check_quorum_after_remove(MemberId(4))
     with pytest.raises(ApiError, match="unhealthy cluster"):
-        check_quorum_after_add(cast(Host, host))
+        host.service("Cluster").check_quorum_after_add()
     host.gone.clear()
-    check_quorum_after_add(cast(Host, host))
-    check_quorum_after_remove(cast(Host, host), MemberId(3))
+    host.service("Cluster").check_quorum_after_add()
+    host.service("Cluster").check_quorum_after_remove(MemberId(3))
 
 
 def test_a_leader_notices_a_machine_whose_connection_still_stands() -> None:
     host = OneOfFive({4, 5}, leads=True)
     host.is_disconnected = False
     with pytest.raises(ApiError, match="unhealthy cluster"):
-        check_quorum_after_remove(cast(Host, host), MemberId(3))
+        host.service("Cluster").check_quorum_after_remove(MemberId(3))

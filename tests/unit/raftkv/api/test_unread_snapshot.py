@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdwire.messages import ResponseHeader
 from raftkv.api.access import Caller
 from raftkv.api.v3.snapshot import PENDING_BYTES, UNREAD, UNREAD_MAX_S, SnapshotStream
 
@@ -15,17 +16,18 @@ from raftkv.api.v3.snapshot import PENDING_BYTES, UNREAD, UNREAD_MAX_S, Snapshot
 def test_only_a_long_pause_ends_a_snapshot(pause_s, errors):
     file = Mock(size_bytes=2, next_chunk=Mock(side_effect=[b"a", b"b", None]))
     now_s, timers, sent_s = 0.0, [], []
-    host = Mock(cluster_id=1, member_id=1, term=1, export_snapshot=lambda deliver: deliver(file))
-    host.machine.auth.enabled = False
-    host.read = lambda waiter: waiter.ready()
-    host.call_later = lambda *timer: timers.append(timer)
+    service = Mock(headers=Mock(make=ResponseHeader))
+    service.backend.export_snapshot = lambda deliver: deliver(file)
+    service.machine.auth.enabled = False
+    service.consensus.read = lambda waiter: waiter.ready()
+    service.scheduler.call_later = lambda *timer: timers.append(timer)
     stream = SimpleNamespace(
         is_open=True,
         send=lambda _: sent_s.append(now_s),
         pending_bytes=lambda: PENDING_BYTES + 1 if sent_s and now_s < sent_s[-1] + pause_s else 0,
         finish=Mock(),
     )
-    SnapshotStream(host, stream, Caller()).receive(b"")
+    SnapshotStream(service, stream, Caller()).receive(b"")
     while timers:
         delay_s, call = timers.pop()
         now_s += delay_s

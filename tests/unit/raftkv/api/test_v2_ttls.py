@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from raftkv.api.pages.http import HttpRequest
-from raftkv.api.v2 import keys
 from raftkv.api.waiters import ReadyWaiter
 from raftkv.values import Term
 from tests.kit.one_member import HttpAnswer, OneMember
@@ -26,5 +25,5 @@ def test_it_begins_after_a_read_within_one_term(elections_count: int) -> None:
     member = Paused()
     last_term = member.term + elections_count
     request = HttpRequest("PUT", "/v2/keys/lock", "value=v&ttl=10", {}, b"")
-    keys.handle(member, request, HttpAnswer())  # type: ignore[arg-type]
+    member.api.http.v2.keys.handle(request, HttpAnswer())  # type: ignore[arg-type]
     assert member.machine.tree.next_expiry_ms == 5_010_000

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import cast
-
 import pytest
 
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
-from raftkv.api.host import Host
 from raftkv.api.limits import TOLD_TOGETHER, TOLD_TOGETHER_BYTES, WATCH_PENDING_BYTES
 from raftkv.api.v3.watch import WatchStream
 from raftkv.watch.limits import ANSWER_BYTES, ANSWER_REVISIONS, SLICE_ROWS
@@ -22,7 +19,7 @@ class Watching:
     def __init__(self) -> None:
         self.member = OneMember()
         self.stream = Stream()
-        self.watch = WatchStream(cast(Host, self.member), self.stream, Caller())
+        self.watch = WatchStream(self.member.api.watch, self.stream, Caller())
 
     def put(self, key: bytes, value: bytes = b"") -> None:
         self.member.must("Put", m.PutRequest(key, value), m.PutResponse)
@@ -184,7 +181,7 @@ def test_a_number_that_was_chosen_and_given_up_is_not_passed_over() -> None:
 def test_a_client_may_choose_any_number_for_a_watch() -> None:
     """Also a negative one, as in etcd."""
     member, stream = OneMember(), Stream()
-    watch = WatchStream(member, stream, Caller())  # type: ignore[arg-type]
+    watch = WatchStream(member.api.watch, stream, Caller())  # type: ignore[arg-type]
     create = m.WatchCreateRequest(b"k", watch_id=-5)
     watch.receive(encode(m.WatchRequest(create_request=create)))
     member.must("Put", m.PutRequest(b"k", b"v"), m.PutResponse)

@@ -18,7 +18,6 @@ from etcdwire.errors import RequestError
 from etcdwire.protobuf import encode
 from raftkv.api.access import Caller
 from raftkv.api.pages.http import HttpRequest, split_target
-from raftkv.api.pages.plain import handle_v2
 from raftkv.api.services import UNARY
 from raftkv.auth.state import AuthOp
 from raftkv.replica.codecs import commands
@@ -70,7 +69,7 @@ def ask_v2(host: OneMember, chance: random.Random) -> int:
     path, query = split_target(target)
     headers = {b"content-type": b"application/x-www-form-urlencoded"}
     reply = HttpAnswer()
-    assert handle_v2(host, HttpRequest(method, path, query, headers, body), reply)  # type: ignore[arg-type]
+    assert host.api.http.v2.handle(HttpRequest(method, path, query, headers, body), reply)  # type: ignore[arg-type]
     return reply.status
 
 
@@ -85,7 +84,7 @@ def let_all_in(host: OneMember) -> None:
 def test_what_is_accepted_comes_back(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     host, ways = OneMember(), WaysBack(tmp_path)
-    host.machine = ways.machine
+    host.use_machine(ways.machine)
     accepted: set[str] = set()
     for number in range(1, 601):
         host.now_ms += chance.randrange(2000)
@@ -150,7 +149,7 @@ def _odd_commands(chance: random.Random) -> Iterator[tuple[CommandKind, Any]]:
 def test_what_cannot_be_stored_never_becomes_a_command(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     host, ways = OneMember(), WaysBack(tmp_path)
-    host.machine = ways.machine
+    host.use_machine(ways.machine)
     refused: set[CommandKind] = set()
     for _ in range(200):
         for kind, make in _odd_commands(chance):
@@ -188,7 +187,7 @@ def test_the_longest_name_that_fits() -> None:
 def test_logs_of_earlier_versions_are_read_past_what_no_row_can_hold(tmp_path: Path) -> None:
     """They may hold an alarm with the number 300, which ended every member at each start."""
     host, ways = OneMember(), WaysBack(tmp_path)
-    host.machine = ways.machine
+    host.use_machine(ways.machine)
     host.apply(struct.pack(">BBQI", CommandKind.ALARM, 1, 7, 300))
     assert not host.machine.alarms.active
     ways.check()

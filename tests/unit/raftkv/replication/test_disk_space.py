@@ -17,7 +17,6 @@ import pytest
 
 from etcdwire.messages import ResponseHeader
 from raftkv.api.admission import Mode
-from raftkv.api.v2.members import encode_peer_members
 from raftkv.replication import replicator
 from raftkv.replication.disk_space import DiskSpace, ask_disks
 from raftkv.replication.full_copy import LargeRevisions
@@ -25,7 +24,7 @@ from raftkv.replication.proposals import NotAppliedError, Proposals
 from raftkv.replication.settings import FollowSettings
 from raftkv.replication.state import State
 from raftkv.replication.tasks import Replication
-from raftkv.server import standby
+from raftkv.server.peers import disk_query
 from raftkv.values import Member, MemberId, Membership
 from tests.kit.one_member import OneMember
 from tests.unit.raftkv.replication import test_proposals
@@ -36,7 +35,7 @@ OTHERS_FULL = DiskSpace(("m2", "m3"), has_quorum=False)
 
 class Leader(test_proposals.Leader):
     name = "m1"
-    peers = SimpleNamespace(peer_context=None)
+    peer_context = None
     is_disk_full = False
 
     @property
@@ -64,7 +63,7 @@ def serve_peer(state: str) -> Iterator[str]:
                 self.send_response_only(200)
                 self.send_header("X-Etcd-Cluster-Id", "2" if state == "foreign" else "1")
                 self.end_headers()
-                self.wfile.write(encode_peer_members(member))
+                self.wfile.write(member.api.http.v2.members.encode_peer_members())
 
     with HTTPServer(("127.0.0.1", 0), Answers) as server:
         threading.Thread(target=server.serve_forever, args=(0.02,)).start()
@@ -87,7 +86,7 @@ def serve_peer(state: str) -> Iterator[str]:
 def test_each_voter_tells_of_its_own_disk(
     states: str, expected: DiskSpace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(standby, "ANSWER_S", 60)
+    monkeypatch.setattr(disk_query, "ANSWER_S", 60)
     leader: Any = Leader()
     leader.cluster_id, leader.is_disk_full = 1, states.startswith("full")
     with ExitStack() as stack:
@@ -96,11 +95,11 @@ def test_each_voter_tells_of_its_own_disk(
             url = stack.enter_context(serve_peer(state))
             members.append(Member(MemberId(number), f"m{number}", (url,), (), state == "learner"))
         leader.membership = Membership({member.member_id: member for member in members})
-        assert ask_disks(leader, partial(standby.is_disk_full, leader)) == expected
+        assert ask_disks(leader, partial(disk_query.is_disk_full, leader)) == expected
 
 
 def test_changes_do_not_wait_for_a_frozen_member(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(standby, "ANSWER_S", None)
+    monkeypatch.setattr(disk_query, "ANSWER_S", None)
     leader: Any = Leader()
     leader.cluster_id, leader.is_disk_full = 1, False
     with socket.create_server(("127.0.0.1", 0)) as frozen, serve_peer("room") as url:
@@ -108,7 +107,8 @@ def test_changes_do_not_wait_for_a_frozen_member(monkeypatch: pytest.MonkeyPatch
         members = [Member(MemberId(n), f"m{n}", (one,), ()) for n, one in enumerate(urls, 1)]
         leader.membership = Membership({member.member_id: member for member in members})
         assert (
-            ask_disks(leader, partial(standby.is_disk_full, leader), is_brief=True) == DiskSpace()
+            ask_disks(leader, partial(disk_query.is_disk_full, leader), is_brief=True)
+            == DiskSpace()
         )
 
 

@@ -27,7 +27,9 @@ def keep(member: Path, revision: int, *, coming_bytes: int = 0, failure: str = "
         deliver(ApiError(Code.UNAVAILABLE, failure) if failure else source)
 
     loop = SimpleNamespace(call_soon_threadsafe=lambda work: work())
-    host: Any = SimpleNamespace(loop=loop, used_bytes=lambda: 1, export_snapshot=export)
+    host: Any = SimpleNamespace(
+        loop=loop, backend=SimpleNamespace(used_bytes=lambda: 1, export_snapshot=export)
+    )
     keep_former_data(
         host,
         ReplicaPosition(StandbyState(Phase.FOLLOWING), revision),

@@ -12,7 +12,7 @@ from raftkv.api.measures.counters import Metrics
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replication import proposals
 from raftkv.replication.proposals import WINDOW, NotAppliedError, Proposals
-from raftkv.server.failures import notify_failed
+from raftkv.server.consensus.notifications import notify_failed
 
 
 class Leader:
@@ -20,6 +20,7 @@ class Leader:
 
     leader_id = member_id = term = 1
     mode = Mode.NORMAL
+    consensus = admission = backend = property(lambda self: self)
 
     def __init__(self) -> None:
         self.waiting: list[tuple[int, Any]] = []

@@ -40,11 +40,11 @@ from raftkv.replica.state.standby import (
 from raftkv.replication.standby import HAND_OVER_S, Standby
 from raftkv.replication.state import Stage, State
 from raftkv.server.settings.config import check
-from raftkv.server.settings.flags import ConfigError, read
-from raftkv.server.standby import make_standby
+from raftkv.server.settings.flag_values import ConfigError
+from raftkv.server.settings.flags import read
 from raftkv.values import Index, Member, MemberId, Membership, Term
 from raftkvctl.cluster.standby import _describe
-from tests.kit.one_member import OneMember
+from tests.kit.one_member import OneMember, make_standby
 
 
 class Host(OneMember):
@@ -63,7 +63,7 @@ class Host(OneMember):
         return Membership({self.member_id: me}, level=self.level)
 
     @property
-    def standby(self) -> StandbyState:
+    def state(self) -> StandbyState:
         return self.part.state if self.part else self.machine.standby
 
 
@@ -192,16 +192,16 @@ def test_a_new_cluster_that_is_to_follow_takes_no_writes() -> None:
     """They would keep it from following, and only some clients would ever see them."""
     host = Host("--follow=http://p:2379")
     part = following(host, Clock())
-    assert part.is_beginning
+    assert part.role.is_beginning
     assert "write to its primary, http://p:2379" in str(find_write_refusal(part.state))
     host.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN)))
-    assert not part.is_beginning
+    assert not part.role.is_beginning
     number = host.machine.standby.number
     host.apply(encode_standby(StandbyCommand(StandbyOp.COMPLETE, number, revision=1)))
     host.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
-    assert not part.is_beginning
+    assert not part.role.is_beginning
     assert find_write_refusal(part.state) is None
-    assert not following(Host(), Clock()).is_beginning
+    assert not following(Host(), Clock()).role.is_beginning
 
 
 def test_an_empty_cluster_that_retired_takes_writes_after_a_promotion() -> None:
@@ -395,7 +395,7 @@ def test_the_status_names_a_promotion_that_is_under_way() -> None:
     host = Host()
     host.machine.standby.phase = Phase.FOLLOWING
     part = following(host, Clock())
-    cast(Any, host).following_progress = part.report
+    cast(Any, host).report = part.report
     part.replication.send(State.failed, "it reads the primary")
     assert "under way" not in read_status(host)
     part.replication.send(State.promotion_reached, Stage.PREPARING)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from operator import attrgetter
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -34,7 +33,7 @@ CONDITIONS: dict[str, Callable[[MemberSample], object]] = {
 
 
 class WithPeer(OneMember):
-    replica = SimpleNamespace(last_index=0)
+    last_index = 0
     is_cut_off = False
 
     @property
@@ -42,7 +41,7 @@ class WithPeer(OneMember):
         ids = self.member_id, MemberId(9)
         return Membership({one: Member(one, f"m{one}", (), ()) for one in ids})
 
-    def peer_trouble(self, member_id: MemberId) -> str:
+    def trouble(self, member_id: MemberId) -> str:
         return "refused" if self.is_cut_off and member_id != self.member_id else ""
 
 
@@ -53,7 +52,16 @@ def record(condition: str, looks: str, folder: Path) -> str:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.monotonic", lambda: now_s)
         patch.setattr("time.time", lambda: now_s)
-        recorder = Recorder(host, folder / "none" / "samples", 4 * LOOK_S)
+        recorder = Recorder(
+            host,
+            host.machine,
+            host.metrics,
+            host,
+            host,
+            host,
+            folder / "none" / "samples",
+            4 * LOOK_S,
+        )
         recorder.start()
         try:
             for look in looks.replace(" ", ""):

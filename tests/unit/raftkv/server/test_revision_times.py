@@ -41,7 +41,9 @@ class Member:
     def start(self) -> None:
         self.reads.clear()
         self.times = RevisionTimes(
-            self,  # type: ignore[arg-type]  # only what it uses
+            self,
+            self.machine,
+            self,
             self.file,
             lambda write: None if self.is_disk_full else write(),
             lambda: self.wall_s,

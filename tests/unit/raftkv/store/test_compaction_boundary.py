@@ -70,7 +70,7 @@ def watch(store: KeyValueStore, first: int) -> list[Event] | int:
     member, stream = OneMember(), Stream()
     member.machine.kv = store
     member.machine.hub._row_of = store.rows.get
-    watching = WatchStream(member, stream, Caller())  # type: ignore[arg-type]
+    watching = WatchStream(member.api.watch, stream, Caller())  # type: ignore[arg-type]
     create = m.WatchCreateRequest(b"\0", b"\0", first, prev_kv=True)
     watching.receive(encode(m.WatchRequest(create_request=create)))
     member.deliver()

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import ApiError, Code
-from raftkv.api.host import SnapshotSource
+from raftkv.api.interfaces import SnapshotSource
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.leftovers import EXPORT_PREFIX
 from raftkv.server.disks.snapshots.writers import WriterError
@@ -23,7 +23,7 @@ Deliver = Callable[[SnapshotSource | ApiError], None]
 
 
 class FileSnapshot:
-    """A finished snapshot being read (``api.host.SnapshotSource``): the database, then its hash.
+    """A finished snapshot being read (``api.interfaces.SnapshotSource``): the database, then its hash.
 
     The file has no name any more: whatever becomes of us, it leaves nothing behind.
     """

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.api.measures.counters import Metrics, PeerMetrics
-from raftkv.server.member import LocalMember
 from raftkv.server.peers.peers import Peers
 from raftkv.values import NO_MEMBER
 
@@ -18,11 +17,10 @@ def test_an_answer_in_a_later_term_ends_no_trip_of_a_former_one():
     peer.append_sent_at = 1.0
     member = SimpleNamespace(
         metrics=metrics,
-        leader_id=NO_MEMBER,
-        term=3,
+        _replica=SimpleNamespace(leader_id=NO_MEMBER),
         _note_distance=lambda *_: None,
     )
-    LocalMember.note_leader(member)
+    Peers.note_leader(member)
     Peers._note_round_trip(member, 2, 1)
     Peers._note_append(member, 2, 100)
     assert not peer.samples

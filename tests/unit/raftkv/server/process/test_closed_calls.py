@@ -9,7 +9,6 @@ import asyncio
 import gc
 import socket
 from collections.abc import Callable
-from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -21,7 +20,6 @@ from etcdwire.http import grpc
 from etcdwire.http.http2_client import ClientSession
 from etcdwire.protobuf import Message, encode
 from raftkv.api import services
-from raftkv.api.pages import plain
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_calls import Http2Calls
 from raftkv.server.protocols.http2_codec import Http2Codec
@@ -94,7 +92,7 @@ class Direct:
 
     def __init__(self) -> None:
         self.host: Any = OneMember()
-        self.plane = partial(plain.handle, self.host)
+        self.plane = self.host.api.http.handle
         for lease in (1, 2):
             self.host.must("LeaseGrant", m.LeaseGrantRequest(100, lease), m.LeaseGrantResponse)
         self.host.must("Lock", ml.LockRequest(b"l", 1), ml.LockResponse)
@@ -107,7 +105,9 @@ class Direct:
 
     def make_codec(self, connection: Connection, is_http2: bool) -> Codec:
         if is_http2:
-            return Http2Codec(connection, Http2Calls(connection, self.host, self.plane, grpc=True))
+            return Http2Codec(
+                connection, Http2Calls(connection, self.host.api.dispatcher, self.plane, grpc=True)
+            )
         return Http1Codec(connection, self.host.limits.max_request_bytes, self.plane)
 
 

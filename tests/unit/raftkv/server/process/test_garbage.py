@@ -10,13 +10,11 @@ import threading
 import weakref
 from collections.abc import Iterator
 from contextlib import aclosing
-from functools import partial
 from urllib.request import urlopen
 
 import pytest
 
 from kvclient.aio import AsyncClient
-from raftkv.api.pages import plain
 from raftkv.replica.state.machine import Machine
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_calls import Http2Calls
@@ -94,9 +92,9 @@ async def _serve_and_close(seen: list[weakref.ref[object]]) -> None:
     is_over = asyncio.Event()
 
     def make_codec(connection: Connection, is_http2: bool) -> Codec:
-        serve = partial(plain.handle, host)
+        serve = host.api.http.handle
         codec: Http1Codec | Http2Codec = (
-            Http2Codec(connection, Http2Calls(connection, host, serve, grpc=True))
+            Http2Codec(connection, Http2Calls(connection, host.api.dispatcher, serve, grpc=True))
             if is_http2
             else Http1Codec(connection, host.limits.max_request_bytes, serve)
         )

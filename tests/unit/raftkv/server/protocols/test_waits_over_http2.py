@@ -56,14 +56,14 @@ def set_v2(client: ClientEnd, value: str) -> None:
 
 def test_a_wait_of_version_2_that_was_answered(client: ClientEnd) -> None:
     ask(client, b"GET", b"/v2/keys/k?wait=true")
-    assert client.host.watch_streams
+    assert client.host.api.http.v2.keys.waits
     set_v2(client, "v")
-    assert not client.host.watch_streams
+    assert not client.host.api.http.v2.keys.waits
 
 
 def test_a_watch_in_json_that_the_member_ends(client: ClientEnd) -> None:
     ask(client, b"POST", b"/v3/watch", b'{"create_request":{"key":"aw=="}}')
-    streams: Any = client.host.watch_streams
+    streams: Any = client.host.api.watch.streams
     (watch,) = streams
     watch.leave(TIMEOUT)
     assert not streams
@@ -76,7 +76,7 @@ def test_a_stream_of_version_2_that_is_not_read(client: ClientEnd) -> None:
     for _ in range(BEYOND_LIMIT):
         set_v2(client, "v" * VALUE_BYTES)
     assert not client.host.machine.history_v2.waiters_count
-    assert not client.host.watch_streams
+    assert not client.host.api.http.v2.keys.waits
 
 
 def test_an_observer_that_does_not_read(client: ClientEnd) -> None:

@@ -11,7 +11,6 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.http import websocket as ws
-from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.api.pages.origins import Origins
 from tests.kit.client_end import Loop
@@ -31,7 +30,7 @@ class Socket(Talk):
 
     def __init__(self, path: bytes, headers: bytes = b"") -> None:
         self.member = OneMember()
-        plane = partial(plain.handle, cast(Any, self.member))
+        plane = self.member.api.http.handle
         super().__init__(Origins((), ("*",)).protect(plane, is_tls=False))
         self.first = self.say(OFFER % (path, headers))
 
@@ -64,14 +63,14 @@ def test_a_watch() -> None:
     assert told["result"]["events"][0]["kv"]["key"] == KEY
     assert socket.hear(socket.say(masked(128 | ws.CLOSE, b""))) == [ws.NORMAL]
     assert socket.codec.should_close
-    assert not socket.member.watch_streams
+    assert not socket.member.api.watch.streams
 
 
 def test_a_client_that_vanishes_takes_its_watch_along() -> None:
     socket = Socket(b"/v3/watch")
     socket.ask({"create_request": {"key": KEY}})
     socket.codec.close()
-    assert not socket.member.watch_streams
+    assert not socket.member.api.watch.streams
 
 
 def test_a_call_is_answered_once() -> None:
@@ -98,7 +97,9 @@ def test_a_page_sends_its_token_as_a_protocol_or_a_cookie(header: bytes) -> None
         seen.append(request.headers[b"authorization"])
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("raftkv.api.gateway.handle", lambda _, request, reply: look(request, reply))
+        patch.setattr(
+            "raftkv.api.gateway.Gateway.handle", lambda _, request, reply: look(request, reply)
+        )
         socket.ask({"key": KEY})
     assert seen == [b"abc.1"]
 
@@ -140,7 +141,7 @@ CHUNKED = b"POST %b HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r
 def test_wherever_a_client_leaves_its_connection_ends(path: bytes, is_late: bool) -> None:
     for whole in (OFFER % (path, b""), CHUNKED % path):
         for size in range(len(whole) + 1):
-            loop, serve = Loop(), partial(plain.handle, cast(Any, OneMember()))
+            loop, serve = Loop(), OneMember().api.http.handle
             talk = Talk(cast(Any, partial(loop.call_soon, serve)) if is_late else serve)
             cast(Any, talk.wire).loop = loop
             talk.say(whole[:size])

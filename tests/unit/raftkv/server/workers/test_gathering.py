@@ -34,14 +34,14 @@ class Link:
     ("kind", "message", "expected"),
     [
         (f.PUTS, m.PutRequest(b"a", b"1"), f.PUTS),
-        (f.PUTS, m.PutRequest(b"a", b"1", lease=7), 0),
-        (f.PUTS, m.PutRequest(b"a", b"1", prev_kv=True), 0),
-        (f.PUTS, m.PutRequest(b"", b"1"), 0),
+        (f.PUTS, m.PutRequest(b"a", b"1", lease=7), f.PUTS),
+        (f.PUTS, m.PutRequest(b"a", b"1", prev_kv=True), f.PUTS),
+        (f.PUTS, m.PutRequest(b"", b"1"), f.PUTS),
         (f.RANGES, m.RangeRequest(b"a"), f.RANGES),
-        (f.RANGES, m.RangeRequest(b"a", serializable=True), f.LOCAL_RANGES),
+        (f.RANGES, m.RangeRequest(b"a", serializable=True), f.RANGES),
         (f.RANGES, m.RangeRequest(b"a", b"b"), 0),
         (f.RANGES, m.RangeRequest(b"a", limit=1), f.RANGES),
-        (f.RANGES, m.RangeRequest(b"a", limit=1, serializable=True), f.LOCAL_RANGES),
+        (f.RANGES, m.RangeRequest(b"a", limit=1, serializable=True), f.RANGES),
         (f.RANGES, m.RangeRequest(b"a", limit=1, revision=1), 0),
         (f.RANGES, m.RangeRequest(b"a", b"b", limit=1), 0),
         (f.RANGES, m.RangeRequest(), 0),
@@ -50,7 +50,7 @@ class Link:
         (f.TXNS, m.TxnRequest(success=[PUT, GET, GET]), 0),
     ],
 )
-def test_only_what_needs_nothing_special(kind: int, message: Message, expected: int) -> None:
+def test_only_short_calls_are_gathered(kind: int, message: Message, expected: int) -> None:
     link = Link()
     gathering = Gathering(cast(Any, link), cast(Any, SimpleNamespace(max_txn_ops=2)))
     data = encode(message)

@@ -14,7 +14,7 @@ from raftkv.server.workers.pool import WAITING_MAX, Workers
 def test_closing_the_oldest_is_logged_now_and_then(caplog: pytest.LogCaptureFixture) -> None:
     loop, accepted = Mock(), Mock()
     unused: Any = None
-    workers = Workers(loop, unused, unused, unused, unused)
+    workers = Workers(loop, unused, unused, unused, unused, unused)
     for now_s, count, closed, lines in (
         (0, WAITING_MAX, 0, 0),
         (0, 3, 3, 1),

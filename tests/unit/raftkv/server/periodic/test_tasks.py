@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.codecs.commands import (
     CommandKind,
@@ -17,14 +18,18 @@ from raftkv.replica.codecs.commands import (
 )
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyState
-from raftkv.server.chores import Chores
+from raftkv.server.periodic.compactor import Compactor
+from raftkv.server.periodic.slow_disk import SlowDisk, leave_slow_disk
+from raftkv.server.periodic.tasks import PeriodicTasks
+from raftkv.server.periodic.v2_expiry import V2Expiry
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkv.store.v2.errors import RAFT_INTERNAL, V2Error
 from raftkv.store.v2.tree import TreeV2
+from tests.kit.stored_member import SteppedLoop
 
 
-def test_revisions_of_a_history_that_was_given_up_decide_no_compaction(
+def test_compactor_ignores_revisions_of_a_discarded_history(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """One member leads all the time, while its cluster retires, follows another one and takes over."""
@@ -34,21 +39,21 @@ def test_revisions_of_a_history_that_was_given_up_decide_no_compaction(
         proposed.append(command)
         waiter.finish()
 
-    kv, auth = SimpleNamespace(revision=0, compact_revision=0), SimpleNamespace(revision=0)
+    kv = SimpleNamespace(revision=0, compact_revision=0)
     state = StandbyState()
     host: Any = SimpleNamespace(
         config=check(flags.read(["--auto-compaction-retention=10m"], {})),
-        machine=SimpleNamespace(kv=kv, auth=auth, v2_auth=auth, scrub=(0, 0), standby=state),
+        machine=SimpleNamespace(kv=kv, standby=state),
         member_id=1,
         leader_id=1,
         propose=propose,
     )
-    chores = Chores(host)
+    compactor = Compactor(host.config, host, host.machine)
 
     def look(minute: int, phase: Phase, revision: int) -> None:
         monkeypatch.setattr("time.monotonic_ns", lambda: minute * 60 * 10**9)
         state.phase, kv.revision = phase, revision
-        chores._compact()
+        compactor.tick()
 
     look(0, Phase.PRIMARY, 500)
     look(1, Phase.RETIRED, 500)
@@ -63,41 +68,37 @@ def test_revisions_of_a_history_that_was_given_up_decide_no_compaction(
 def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both come once a second, so each comparison may find no follower heard since the check."""
     chosen: list[int] = []
-    auth = SimpleNamespace(revision=0)
     members = {i: SimpleNamespace(name=f"m{i}") for i in (1, 2, 3)}
     host: Any = SimpleNamespace(
-        config=check(flags.read([], {})),
-        machine=SimpleNamespace(auth=auth, v2_auth=auth, scrub=(0, 0), standby=StandbyState()),
         member_id=1,
         leader_id=1,
         membership=SimpleNamespace(members=members, voters=tuple(members)),
-        progress=lambda: {i: SimpleNamespace(is_active=False, was_active=i == 3) for i in (2, 3)},
-        peer_trouble=lambda _: "",
+        status=SimpleNamespace(
+            progress=lambda: {
+                i: SimpleNamespace(is_active=False, was_active=i == 3) for i in (2, 3)
+            }
+        ),
+        trouble=lambda _: "",
         metrics=SimpleNamespace(
             log_syncs=[0.5] * 10, peer=lambda _: SimpleNamespace(appends=[0.001] * 10)
         ),
         transfer_leadership=lambda member, _: chosen.append(member),
     )
-    chores = Chores(host)
+    policy = SlowDisk(1000)
     for second in range(1, 30):
         monkeypatch.setattr("time.monotonic_ns", lambda second=second: second * 10**9)
-        chores._leave_slow_disk()
+        leave_slow_disk(policy, host, host, host.metrics)
     assert chosen == [3]
 
 
 def make_leader(tree: TreeV2) -> Any:
     """One whose clock shows two seconds; what it reads, proposes and puts off is kept in lists."""
-    auth = SimpleNamespace(revision=0)
     host = SimpleNamespace(
-        config=check(flags.read([], {})),
-        machine=SimpleNamespace(
-            auth=auth, v2_auth=auth, scrub=(0, 0), standby=StandbyState(), tree=tree
-        ),
+        machine=SimpleNamespace(tree=tree),
         member_id=1,
         leader_id=1,
         term=5,
         now_ms=2000,
-        audit=None,
         reads=[],
         proposed=[],
         later=[],
@@ -105,6 +106,8 @@ def make_leader(tree: TreeV2) -> Any:
     host.read = host.reads.append
     host.propose = lambda command, waiter: host.proposed.append((command, waiter))
     host.call_later = lambda _, callback: host.later.append(callback)
+    barrier, auditor = ReadBarrier(host, host.machine), SimpleNamespace(log_expired=id)
+    host.expiry = V2Expiry(host, host.machine, barrier, auditor, host, lambda: host.now_ms)
     return host
 
 
@@ -116,13 +119,12 @@ def make_tree(times_ms: Iterable[int]) -> TreeV2:
 
 
 @pytest.mark.parametrize(("leader_id", "term"), [(1, 5), (2, 6), (1, 7)])
-def test_only_the_time_of_one_that_still_led_ends_v2_keys(leader_id: int, term: int) -> None:
+def test_deposed_leader_expires_no_v2_keys(leader_id: int, term: int) -> None:
     host = make_leader(make_tree([1000]))
-    chores = Chores(host)
-    chores._expire_v2()
+    host.expiry.tick()
     host.reads.pop().rejected(Rejected((), Rejection.NO_LEADER, is_proposal=False))
-    chores._expire_v2()
-    chores._expire_v2()
+    host.expiry.tick()
+    host.expiry.tick()
     (read,) = host.reads
     host.leader_id, host.term, host.now_ms = leader_id, term, 60_000  # it hung meanwhile
     read.ready()
@@ -130,11 +132,11 @@ def test_only_the_time_of_one_that_still_led_ends_v2_keys(leader_id: int, term: 
     assert proposed == ([encode_expire(2000)] if term == 5 else [])
 
 
-def test_very_many_v2_keys_end_in_slices_that_wait_for_no_tick() -> None:
+def test_v2_keys_expire_in_consecutive_slices() -> None:
     tree = make_tree([*range(1, 2500)] * 4)
     host = make_leader(tree)
     counts = []
-    host.later.append(Chores(host)._expire_v2)
+    host.later.append(host.expiry.tick)
     while host.later:
         host.later.pop()()
         host.reads.pop().ready()
@@ -146,9 +148,25 @@ def test_very_many_v2_keys_end_in_slices_that_wait_for_no_tick() -> None:
     assert tree.next_expiry_ms == 2001
 
 
-def test_a_slice_of_v2_keys_that_was_refused_waits_for_a_tick() -> None:
+def test_refused_v2_expiry_is_retried_at_the_next_tick() -> None:
     host = make_leader(make_tree(range(1, 2000)))
-    Chores(host)._expire_v2()
+    host.expiry.tick()
     host.reads.pop().ready()
     host.proposed.pop()[1].applied(V2Error(RAFT_INTERNAL, "standby"))
     assert not host.later
+
+
+def test_failing_task_stops_neither_the_others_nor_its_own_timer(caplog) -> None:
+    loop, runs = SteppedLoop(), []
+
+    def fail() -> None:
+        raise ValueError("a bug")
+
+    table = (250, fail), (250, lambda: runs.append("often")), (1000, lambda: runs.append("rarely"))
+    tasks = PeriodicTasks(loop.call_later, table)
+    tasks.start()
+    loop.advance(1)
+    tasks.stop()
+    loop.advance(1)
+    assert (runs.count("often"), runs.count("rarely")) == (5, 2)
+    assert caplog.messages == ["periodic task failed"] * 5

@@ -1,11 +1,11 @@
-"""Whom a leader hands over to when it stops, or when its disk is full."""
+"""The choice of the next leader."""
 
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from raftkv.server.successor import choose_successor
+from raftkv.server.consensus.transferee import choose_transferee
 from raftkv.values import NO_MEMBER
 
 
@@ -20,15 +20,15 @@ from raftkv.values import NO_MEMBER
         pytest.param({2, 3}, {2, 3}, {3}, 2, id="just killed"),
     ],
 )
-def test_the_successor_was_heard_lately(active, formerly, unreachable, expected) -> None:
+def test_transferee_is_a_responsive_voter(active, formerly, unreachable, expected) -> None:
     progress = {
         i: SimpleNamespace(match=i, is_active=i in active, was_active=i in formerly)
         for i in (2, 3)
     }
     leader: Any = SimpleNamespace(
         member_id=1,
-        progress=lambda: progress,
+        status=SimpleNamespace(progress=lambda: progress),
         membership=SimpleNamespace(members=(1, 2, 3), voters=(1, 2, 3)),
-        peer_trouble=lambda member: "refused" if member in unreachable else "",
+        trouble=lambda member: "refused" if member in unreachable else "",
     )
-    assert choose_successor(leader) == expected
+    assert choose_transferee(leader, leader) == expected

@@ -1,0 +1,26 @@
+"""The header of a v3 response."""
+
+from __future__ import annotations
+
+from etcdwire.hot import HeaderEncoder
+from etcdwire.messages import ResponseHeader
+from raftkv.api.interfaces import Consensus
+from raftkv.replica.state.machine import Machine
+
+
+class ResponseHeaders:
+    """Makes headers with the current term and, by default, the store's revision."""
+
+    def __init__(self, consensus: Consensus, machine: Machine) -> None:
+        self._consensus, self._machine = consensus, machine
+        self._encoder = HeaderEncoder(consensus.cluster_id, consensus.member_id)
+
+    def make(self, revision: int | None = None) -> ResponseHeader:
+        consensus = self._consensus
+        revision = self._machine.kv.revision if revision is None else revision
+        return ResponseHeader(consensus.cluster_id, consensus.member_id, revision, consensus.term)
+
+    def encode(self, revision: int | None = None) -> bytes:
+        """Return the header as the first field of a response."""
+        revision = self._machine.kv.revision if revision is None else revision
+        return self._encoder.encode(revision, self._consensus.status.term)
