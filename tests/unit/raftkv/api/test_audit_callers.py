@@ -56,14 +56,14 @@ def test_a_login_at_another_member_names_its_user(path: str) -> None:
 
 
 @pytest.mark.parametrize("path", STREAMS)
-def test_a_stream_that_is_refused_is_not_called_ok(path: str) -> None:
+def test_refused_stream_is_not_logged_as_ok(path: str) -> None:
     member = secured()
     member.machine.tokens.assign(TOKEN, "u")
     line = ask(member, path)
     assert (line["user"], line["result"]) == ("u", "asked")
 
 
-def test_a_streamed_range_is_not_said_to_have_read_no_keys() -> None:
+def test_streamed_range_logs_no_key_count() -> None:
     member = OneMember()
     member.api.auditor.sink = sink = Sink(reads=True)
     receive = member.api.auditor.wrap_stream(lambda _: None, RANGE_STREAM_PATH, NO_SENDER)
@@ -83,7 +83,7 @@ def test_a_watch_of_version_2_is_a_read(*, reads: bool) -> None:
 @pytest.mark.parametrize(
     ("peer", "text"), [(("10.0.0.9", 80), "10.0.0.9:80"), (("fd00::9", 80, 0, 0), "[fd00::9]:80")]
 )
-def test_a_port_stands_apart_from_its_address(peer: tuple, text: str) -> None:
+def test_remote_address_and_port_are_separable(peer: tuple, text: str) -> None:
     assert address_of(BaseTransport({"peername": peer})) == text
 
 
@@ -96,7 +96,7 @@ LONG_CALLS = {
 
 @pytest.mark.parametrize("name", LONG_CALLS)
 @pytest.mark.parametrize("steps", range(3))
-def test_a_long_read_has_one_line_whenever_its_caller_leaves(name: str, steps: int) -> None:
+def test_cancelled_long_read_is_logged_once(name: str, steps: int) -> None:
     member, answer = OneMember(), Answer()
     for number in range(limits.LARGE_KEYS + 1):
         member.call("Put", m.PutRequest(b"k%d" % number))
@@ -113,7 +113,7 @@ def test_a_long_read_has_one_line_whenever_its_caller_leaves(name: str, steps: i
     assert [(line["method"], line["result"]) for line in sink.lines()] == [(name, result)]
 
 
-def test_a_login_has_a_line_if_its_caller_leaves() -> None:
+def test_cancelled_login_is_logged() -> None:
     member, answer = secured(), Answer()
     member.api.auditor.sink = sink = Sink()
     member.holds_aside = True

@@ -79,7 +79,7 @@ def test_a_user_of_version_2_may_have_any_name(name: bytes) -> None:
     assert sink.lines[-1]["user"] == name.decode("utf-8", "backslashreplace")
 
 
-def test_top_brings_no_reads_of_version_2_into_the_log() -> None:
+def test_top_does_not_enable_logging_of_v2_reads() -> None:
     host, sink = watched(reads=False)
     for method in ("PUT", "GET", "HEAD"):
         host.api.http.handle(HttpRequest(method, "/v2/keys/a", "", {}, b""), Reply())

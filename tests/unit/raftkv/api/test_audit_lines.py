@@ -109,7 +109,7 @@ def test_no_line_has_a_secret(method) -> None:
         assert found["method"] == method.path.decode().rpartition("/")[2]
 
 
-def test_a_transaction_tells_what_it_changed(host: OneMember) -> None:
+def test_txn_line_lists_its_changes(host: OneMember) -> None:
     call(host, "/v3/kv/put", '{"key":"YQ==","value":"eA=="}')
     put = '{"requestPut":{"key":"Yg==","value":"eA=="}}'
     delete = '{"requestDeleteRange":{"key":"YQ==","range_end":"Yg=="}}'
@@ -155,7 +155,7 @@ def test_reads_are_logged_on_request_only(host: OneMember) -> None:
         assert [line["method"] for line in host.api.auditor.sink.lines()] == expected
 
 
-def test_a_range_tells_how_many_keys_it_read(host: OneMember) -> None:
+def test_range_line_has_the_key_count(host: OneMember) -> None:
     for key in ("YQ==", "Yg=="):
         call(host, "/v3/kv/put", f'{{"key":"{key}"}}')
     host.api.auditor.sink = Sink(reads=True)
@@ -164,7 +164,7 @@ def test_a_range_tells_how_many_keys_it_read(host: OneMember) -> None:
     assert (line["key"], line["range_end"], line["keys"]) == ("\0", "\0", 2)
 
 
-def test_a_range_that_is_answered_in_pieces_has_its_revision(host: OneMember) -> None:
+def test_chunked_range_line_has_the_revision(host: OneMember) -> None:
     host.api.auditor.sink = Sink(reads=True)
     asked = encode(m.RangeRequest(b"a"))
     body = host.audit(Gathering(), KV + b"Range", asked, NO_SENDER).begin(0)
@@ -175,7 +175,7 @@ def test_a_range_that_is_answered_in_pieces_has_its_revision(host: OneMember) ->
     assert (line["revision"], line["keys"]) == (7, 1)
 
 
-def test_what_is_refused_is_logged_with_its_reason(host: OneMember) -> None:
+def test_refused_request_is_logged_with_its_error(host: OneMember) -> None:
     call(host, "/v3/kv/put", '{"value":"eA=="}')
     call(host, "/v3/lease/revoke", '{"ID":"7"}')
     first, second = host.api.auditor.sink.lines()
@@ -183,7 +183,7 @@ def test_what_is_refused_is_logged_with_its_reason(host: OneMember) -> None:
     assert second["result"] == "etcdserver: requested lease not found"
 
 
-def test_a_refused_transaction_names_what_it_was_to_change() -> None:
+def test_refused_txn_line_lists_its_intended_writes() -> None:
     """Also one that met its time limit: it may have been carried out."""
     put = m.RequestOp(request_put=m.PutRequest(b"a", b"S3CRET"))
     delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"b", b"c"))
@@ -199,7 +199,7 @@ def test_a_refused_transaction_names_what_it_was_to_change() -> None:
     assert found["keys"] == 0
 
 
-def test_a_revoked_lease_names_the_keys_that_it_took(host: OneMember) -> None:
+def test_revocation_line_lists_the_deleted_keys(host: OneMember) -> None:
     call(host, "/v3/lease/grant", '{"TTL":"60","ID":"171"}')
     call(host, "/v3/kv/put", '{"key":"/w==","lease":"171"}')
     call(host, "/v3/lease/revoke", '{"ID":"171"}')
@@ -210,7 +210,7 @@ def test_a_revoked_lease_names_the_keys_that_it_took(host: OneMember) -> None:
 
 @pytest.mark.parametrize("count", [1, 1500])
 @pytest.mark.parametrize("error", [TIMEOUT, PERMISSION_DENIED])
-def test_a_revocation_without_a_result_names_what_it_may_take(
+def test_timed_out_revocation_lists_the_attached_keys(
     host: OneMember, error: ApiError, count: int
 ) -> None:
     host.call("LeaseGrant", m.LeaseGrantRequest(60, 7))
@@ -228,7 +228,7 @@ def test_a_revocation_without_a_result_names_what_it_may_take(
 @pytest.mark.parametrize(
     ("name", "kind"), [("Lock", ml.LockRequest), ("Campaign", ml.CampaignRequest)]
 )
-def test_who_gives_up_waiting_has_a_line(host: OneMember, name: str, kind: type) -> None:
+def test_cancelled_lock_request_is_logged(host: OneMember, name: str, kind: type) -> None:
     """Its key was written, and is deleted again."""
     for lease in (7, 8):
         host.call("LeaseGrant", m.LeaseGrantRequest(60, lease))
@@ -251,7 +251,7 @@ def test_who_gives_up_waiting_has_a_line(host: OneMember, name: str, kind: type)
         ("/v3/election/resign", '{"leader":{"key":"Yg=="}}', [0, 0]),
     ],
 )
-def test_a_release_tells_whether_it_found_its_key(
+def test_release_line_shows_whether_the_key_existed(
     host: OneMember, path: str, body: str, counts: list[int]
 ) -> None:
     call(host, "/v3/kv/put", '{"key":"YQ=="}')
@@ -295,7 +295,7 @@ def basic(pair: bytes) -> bytes:
     return b"Basic " + base64.b64encode(pair)
 
 
-def test_a_login_that_nobody_checks_hides_no_certificate(host: OneMember) -> None:
+def test_unchecked_login_does_not_hide_the_certificate_name(host: OneMember) -> None:
     assert ask_as(host, basic(b"bob:wrong"), "PUT", "/v2/keys/a") == ("ann", "ok")
     assert ask_as(host, b"stale.5", "POST", "/v3/kv/put", b'{"key":"YQ=="}') == ("ann", "ok")
 
@@ -375,7 +375,7 @@ def test_long_keys_and_damaged_requests() -> None:
     assert keys == ["k" * 300, "", "", ""]
 
 
-def test_the_revision_is_that_of_the_answer(host: OneMember) -> None:
+def test_line_has_the_response_revision(host: OneMember) -> None:
     sink = Sink()
     for revision in (1, 127, 128, 1 << 40):
         request = AuditedRequest(KV + b"Put", b"\x0a\x01a", NO_SENDER, 1.0)

@@ -52,7 +52,7 @@ def change(member: OneMember, op: AuthOp, request: ma.Message) -> None:
     member.apply(encode_as_user("root", revision, encode_auth(op, encode(request))))
 
 
-def test_a_right_taken_between_check_and_apply_is_refused_and_nothing_is_written() -> None:
+def test_permission_revoked_before_apply_voids_the_write() -> None:
     member = secured()
     member.before_apply = lambda: change(
         member, AuthOp.USER_REVOKE_ROLE, ma.AuthUserRevokeRoleRequest("u", "r")
@@ -63,7 +63,7 @@ def test_a_right_taken_between_check_and_apply_is_refused_and_nothing_is_written
     assert member.machine.kv.latest(b"k") is None
 
 
-def test_a_change_that_does_not_concern_the_caller_is_not_felt() -> None:
+def test_unrelated_auth_change_does_not_fail_a_call() -> None:
     member = secured()
     member.before_apply = lambda: change(member, AuthOp.ROLE_ADD, ma.AuthRoleAddRequest("other"))
     member.must("Put", m.PutRequest(b"k", b"v"), m.PutResponse, USER)
@@ -88,7 +88,7 @@ def login(member: OneMember, name: str, password: str) -> str:
     return member.must("Authenticate", request, ma.AuthenticateResponse).token
 
 
-def test_a_token_ends_with_the_password_and_the_log_never_sees_one() -> None:
+def test_password_change_ends_tokens_and_is_logged_only_as_a_hash() -> None:
     member = secured()
     seen: list[bytes] = []
     apply = member.apply
@@ -116,7 +116,7 @@ def test_a_password_changed_during_a_login_is_checked_again() -> None:
     assert "authentication failed" in answer.error.message
 
 
-def test_a_login_that_is_not_applied_here_yet_is_waited_for() -> None:
+def test_call_waits_until_its_login_is_applied() -> None:
     member = secured()
     ahead = Caller(f"text.{member.applied_index + 5}")
     answer = member.call("Put", m.PutRequest(b"k", b"v"), ahead)
@@ -129,7 +129,7 @@ def test_a_login_that_is_not_applied_here_yet_is_waited_for() -> None:
     assert answer.body is not None
 
 
-def test_a_login_that_never_comes_is_refused_in_the_end() -> None:
+def test_token_of_an_unapplied_login_is_eventually_refused() -> None:
     member = secured()
     answer = member.call("Put", m.PutRequest(b"k", b"v"), Caller(f"t.{1 << 60}"))
     while member.later:
@@ -157,7 +157,7 @@ def lagging() -> LaggingMember:
     return member
 
 
-def test_a_right_that_another_member_gave_is_good_here_at_once() -> None:
+def test_lagging_member_honours_a_new_permission() -> None:
     member = lagging()
     assert member.call("Put", m.PutRequest(b"k", b"v"), USER).error is None
     watch, stream = watching(lagging(), USER)
@@ -214,7 +214,7 @@ def test_a_watch_outlives_its_token_but_not_its_right() -> None:
     assert last.cancel_reason == text  # etcd's, to the letter
 
 
-def test_what_is_written_after_the_end_of_a_right_is_not_sent() -> None:
+def test_watch_gets_no_events_after_a_revocation() -> None:
     """A member that catches up applies both in one turn."""
     member = secured()
     watch, stream = watching(member, USER)
@@ -257,7 +257,7 @@ def test_an_expired_token_is_unauthenticated_for_calls_and_watches() -> None:
     )
 
 
-def test_a_streamed_range_waits_for_a_login_that_another_member_knows_already() -> None:
+def test_streamed_range_waits_until_its_login_is_applied() -> None:
     member = secured()
     stream = Stream()
     caller = Caller(f"token.{member.applied_index + 1}", "")
@@ -282,7 +282,7 @@ REVOCATIONS: list[tuple[AuthOp, ma.Message]] = [
 
 
 @pytest.mark.parametrize("news", REVOCATIONS)
-def test_a_streamed_range_rests_on_rights_that_are_as_new_as_its_values(
+def test_streamed_range_checks_permissions_after_its_barrier(
     news: tuple[AuthOp, ma.Message],
 ) -> None:
     member = secured(LaggingMember)
@@ -294,7 +294,7 @@ def test_a_streamed_range_rests_on_rights_that_are_as_new_as_its_values(
 
 
 @pytest.mark.parametrize("news", REVOCATIONS)
-def test_a_quorum_read_of_v2_rests_on_rights_that_are_as_new_as_its_values(
+def test_v2_quorum_read_checks_permissions_after_its_barrier(
     news: tuple[AuthOp, ma.Message],
 ) -> None:
     member = secured(LaggingMember)
@@ -314,7 +314,7 @@ def test_a_quorum_read_of_v2_rests_on_rights_that_are_as_new_as_its_values(
 
 
 @pytest.mark.parametrize("news", [*REVOCATIONS, None])
-def test_who_waits_for_a_lock_needs_the_right_to_it_when_it_is_free(
+def test_lock_waiter_is_authorized_again_before_it_wins(
     news: tuple[AuthOp, ma.Message] | None,
 ) -> None:
     member = secured()
@@ -331,7 +331,7 @@ def test_who_waits_for_a_lock_needs_the_right_to_it_when_it_is_free(
     assert (waiting.body is not None) == (news is None)
 
 
-def test_who_gives_up_a_place_leaves_the_queue_whatever_else_has_changed() -> None:
+def test_cancelled_lock_waiter_leaves_the_queue_after_an_auth_change() -> None:
     member = secured()
     _, waiting = lock(member, 1), lock(member, 2)
     change(member, AuthOp.ROLE_ADD, ma.AuthRoleAddRequest("other"))
@@ -341,7 +341,7 @@ def test_who_gives_up_a_place_leaves_the_queue_whatever_else_has_changed() -> No
     assert len(found.kvs) == 1
 
 
-def test_rights_that_change_all_the_time_are_no_answer() -> None:
+def test_retries_for_auth_changes_are_limited() -> None:
     """A read is repeated ten times; what it rests on the last time is outdated as well."""
 
     class RestlessMember(OneMember):
@@ -386,7 +386,7 @@ def test_a_write_of_v2_with_a_password_that_is_changed_while_it_is_checked() -> 
     "news", [None, (AuthOp.USER_REVOKE_ROLE, ma.AuthUserRevokeRoleRequest("u", "root"))]
 )
 @pytest.mark.parametrize("version", [2, 3])
-def test_who_is_root_no_more_changes_no_members(
+def test_former_root_cannot_change_members(
     version: int, news: tuple[AuthOp, ma.Message] | None
 ) -> None:
     """The log does not check these changes, so a member that lags has to ask before."""
@@ -426,14 +426,14 @@ def test_a_password_is_changed_to_a_given_hash_or_to_none(password: str | None) 
         assert (answer.error is None) == (tried == password)
 
 
-def test_a_hash_that_is_none_is_refused() -> None:
+def test_invalid_password_hash_is_refused() -> None:
     member = secured()
     request = ma.AuthUserChangePasswordRequest("u", "", "zz")
     assert member.call("UserChangePassword", request, ROOT).error == NO_PASSWORD_USER
     assert login(member, "u", "p")
 
 
-def test_who_comes_without_a_password_cannot_use_one_over_v2() -> None:
+def test_user_without_a_password_cannot_use_v2_basic_auth() -> None:
     member = secured()
     options = ma.UserAddOptions(no_password=True)
     member.must(
@@ -449,7 +449,7 @@ def test_who_comes_without_a_password_cannot_use_one_over_v2() -> None:
     assert answer.status == 401
 
 
-def test_only_root_says_that_a_standby_follows() -> None:
+def test_only_root_can_announce_a_standby() -> None:
     """It raises the cluster's level, and no former version reads the data from then on."""
 
     class Followed(OneMember):
@@ -483,9 +483,7 @@ def test_only_root_says_that_a_standby_follows() -> None:
         ("Rehearse", ms.RehearseRequest()),
     ],
 )
-def test_what_is_done_is_not_repeated_because_users_change_meanwhile(
-    name: str, request_: ma.Message
-) -> None:
+def test_applied_call_is_not_retried_after_an_auth_change(name: str, request_: ma.Message) -> None:
     """The second time it is refused: the member is there, or the standby has taken over."""
 
     class Busy(OneMember):

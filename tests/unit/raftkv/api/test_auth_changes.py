@@ -75,7 +75,7 @@ def test_each_password_is_hashed_once() -> None:
     assert all(answer.body for answer in answers)
 
 
-def test_a_change_outlasts_those_of_other_members() -> None:
+def test_change_is_retried_after_changes_from_other_members() -> None:
     member = make_member()
     (answer,) = member.add_roles(1)
     for n in range(MANY):
@@ -94,7 +94,7 @@ def test_a_write_does_not_wait_for_all_changes() -> None:
     assert put.body
 
 
-def test_who_loses_the_root_role_while_waiting_is_refused() -> None:
+def test_queued_change_of_a_former_root_is_refused() -> None:
     member = make_member()
     change(member, AuthOp.USER_GRANT_ROLE, ma.AuthUserGrantRoleRequest("u", "root"))
     member.call("UserRevokeRole", ma.AuthUserRevokeRoleRequest("u", "root"), ROOT)
@@ -106,7 +106,7 @@ def test_who_loses_the_root_role_while_waiting_is_refused() -> None:
     assert "late" not in member.machine.auth.roles
 
 
-def test_a_change_waits_beyond_the_end_of_auth() -> None:
+def test_queued_change_survives_disabling_auth() -> None:
     member = make_member()
     member.call("AuthDisable", ma.Nothing(), ROOT)
     (after,) = member.add_roles(1)
@@ -114,7 +114,7 @@ def test_a_change_waits_beyond_the_end_of_auth() -> None:
     assert after.body
 
 
-def test_a_change_whose_caller_has_gone_is_left_out() -> None:
+def test_cancelled_change_is_skipped() -> None:
     member = make_member()
     give_up = member.add_roles(3)[1].closed
     assert give_up is not None
@@ -131,7 +131,7 @@ def test_a_change_whose_caller_has_gone_is_left_out() -> None:
         (Rejection.OVERLOADED, TOO_MANY_REQUESTS),
     ],
 )
-def test_no_change_outwaits_one_without_a_result(reason: Rejection, error: ApiError) -> None:
+def test_rejected_change_fails_the_whole_queue(reason: Rejection, error: ApiError) -> None:
     member = make_member()
     answers = member.add_roles(3)
     member.reject(reason)
@@ -142,6 +142,6 @@ def test_no_change_outwaits_one_without_a_result(reason: Rejection, error: ApiEr
     assert later.body
 
 
-def test_too_many_are_refused() -> None:
+def test_full_queue_refuses_changes() -> None:
     answers = make_member().add_roles(WAITING_MAX + 1)
     assert [answer.error for answer in answers[-2:]] == [None, TOO_MANY_REQUESTS]

@@ -211,7 +211,7 @@ def test_watches(member: OneMember, user: str, target: tuple[bytes, bytes]) -> N
 
 
 @pytest.mark.parametrize("user", sorted(GRANTS))
-def test_compaction_takes_history_from_everybody(user: str) -> None:
+def test_compaction_needs_permission_on_all_keys(user: str) -> None:
     member = secured()
     for _ in range(3):
         member.must("Put", m.PutRequest(b"k", b"v"), m.PutResponse, Caller("", "root"))
@@ -245,7 +245,7 @@ def test_users_see_themselves_only(member: OneMember) -> None:
 
 @pytest.mark.parametrize("user", sorted(GRANTS))
 @pytest.mark.parametrize("key", [b"k", b"l", b"z"])
-def test_leases_belong_to_who_may_write_their_keys(user: str, key: bytes) -> None:
+def test_lease_needs_write_permission_on_its_keys(user: str, key: bytes) -> None:
     member = secured()
     root, caller = Caller("", "root"), Caller("", user)
     member.must("LeaseGrant", m.LeaseGrantRequest(100, 7), m.LeaseGrantResponse, caller)

@@ -28,14 +28,14 @@ def ask(path: str, body: bytes) -> tuple[int, Any]:
         ("lease/revoke", b'{"ID": 7}', 404, 5, "etcdserver: requested lease not found"),
     ],
 )
-def test_an_error_is_told_in_both_forms(
+def test_error_has_the_old_and_new_json_fields(
     path: str, body: bytes, status: int, code: int, message: str
 ) -> None:
     found = ask(f"/v3/{path}", body)
     assert found == (status, {"code": code, "message": message, "error": message})
 
 
-def test_so_is_the_end_of_a_stream() -> None:
+def test_stream_error_has_the_old_and_new_json_fields() -> None:
     _, found = ask("/v3/maintenance/snapshot", b"{}")
     expected = {"code": 14, "grpc_code": 14, "message": "there is no disk here"}
     assert expected.items() <= found["error"].items()

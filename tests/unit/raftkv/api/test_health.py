@@ -24,12 +24,12 @@ def ask(member: OneMember, line: str) -> tuple[int, bytes]:
     return int(head.split()[1]), body
 
 
-def test_the_check_that_haproxy_makes_unless_told_otherwise() -> None:
+def test_haproxy_default_check_succeeds() -> None:
     assert ask(OneMember(), "OPTIONS /") == (200, b"")
     assert ask(OneMember(), "OPTIONS *") == (200, b"")
 
 
-def test_a_member_without_a_leader_is_healthy_by_itself() -> None:
+def test_serializable_health_needs_no_leader() -> None:
     member = OneMember()
     member.leader_id = NO_MEMBER
     assert ask(member, "GET /health")[0] == 503
@@ -51,7 +51,7 @@ def test_a_member_without_a_leader_is_healthy_by_itself() -> None:
         ("/livez", 200),
     ],
 )
-def test_alarms_may_be_left_out(path: str, status: int) -> None:
+def test_health_can_exclude_alarms(path: str, status: int) -> None:
     member = OneMember()
     for kind in (AlarmType.NOSPACE, AlarmType.CORRUPT):
         member.machine.alarms.activate(member.member_id, kind)
@@ -65,7 +65,7 @@ def test_a_member_above_its_quota_is_not_healthy_before_its_alarm_comes() -> Non
     assert ask(member, "GET /health?exclude=NOSPACE")[0] == 200
 
 
-def test_a_member_without_a_vote_is_not_ready() -> None:
+def test_learner_is_not_ready() -> None:
     member = OneMember()
     member.is_learner = True
     status, body = ask(member, "GET /readyz")
@@ -74,7 +74,7 @@ def test_a_member_without_a_vote_is_not_ready() -> None:
     assert ask(member, "GET /livez")[0] == 200
 
 
-def test_the_service_of_grpc() -> None:
+def test_grpc_health_check() -> None:
     member = OneMember()
     answer = member.must("Check", HealthCheckRequest(), HealthCheckResponse)
     assert answer.status == Status.SERVING
@@ -84,7 +84,7 @@ def test_the_service_of_grpc() -> None:
 
 
 @pytest.mark.parametrize(("service", "status"), [("", 1), ("x", 3)])
-def test_a_watch_of_it_stays_open(service: str, status: int) -> None:
+def test_grpc_health_watch_stays_open(service: str, status: int) -> None:
     stream = Stream()
     grpc_health.HealthStream(OneMember(), stream, Caller()).receive(
         encode(HealthCheckRequest(service))

@@ -26,7 +26,7 @@ def begin(leader_id):
 
 
 @pytest.mark.parametrize(("first", "second"), list(product([NO_MEMBER, OWN, OTHER], repeat=2)))
-def test_a_member_goes_on_waiting_if_it_has_had_a_leader(first, second):
+def test_snapshot_keeps_waiting_while_there_was_a_leader(first, second):
     host, reads, _ = begin(first)
     assert not host.export_snapshot.called
     host.leader_id = second
@@ -39,7 +39,7 @@ def test_a_member_goes_on_waiting_if_it_has_had_a_leader(first, second):
 
 
 @pytest.mark.parametrize("leader_id", [OWN, OTHER])
-def test_a_member_that_stays_behind_says_so(leader_id):
+def test_lagging_member_refuses_the_snapshot(leader_id):
     host, reads, stream = begin(leader_id)
     for _ in range(ROUNDS_MAX):
         reads.pop().rejected(OVERDUE)
@@ -49,7 +49,7 @@ def test_a_member_that_stays_behind_says_so(leader_id):
 
 
 @pytest.mark.parametrize("has_caught_up", [False, True])
-def test_nothing_is_done_for_a_caller_that_has_gone(has_caught_up):
+def test_cancelled_snapshot_is_not_exported(has_caught_up):
     host, reads, stream = begin(OTHER)
     stream.is_open = False
     if has_caught_up:

@@ -49,7 +49,7 @@ def ask(member: OneMember, request: m.RangeRequest) -> tuple[Answer, int]:
     return answer, turns
 
 
-def test_a_large_range_takes_many_turns_and_says_its_length_first() -> None:
+def test_large_range_is_sent_in_steps_after_its_length() -> None:
     member = filled()
     answer, turns = ask(member, m.RangeRequest(b"k", b"l"))
     assert answer.body is not None
@@ -62,7 +62,7 @@ def test_a_large_range_takes_many_turns_and_says_its_length_first() -> None:
     assert not member.machine.kv.compactor._pinned
 
 
-def test_a_sorted_range_forgets_in_many_turns_what_its_limit_left() -> None:
+def test_sorted_range_frees_unused_rows_in_steps() -> None:
     member = filled()
     answer = member.call("Range", m.RangeRequest(b"k", b"l", 1, sort_target=m.SortTarget.VALUE))
     while answer.body is None:
@@ -74,7 +74,7 @@ def test_a_sorted_range_forgets_in_many_turns_what_its_limit_left() -> None:
     assert turns > 5
 
 
-def test_nothing_of_a_large_range_waits_for_the_collector() -> None:
+def test_large_range_leaves_no_reference_cycles() -> None:
     member = filled()
     gc.collect()
     gc.disable()
@@ -86,7 +86,7 @@ def test_nothing_of_a_large_range_waits_for_the_collector() -> None:
         gc.enable()
 
 
-def test_an_answer_that_no_message_can_hold_is_refused_and_keeps_no_history() -> None:
+def test_oversized_response_is_refused_and_pins_no_revision() -> None:
     member, ended = filled(), []
     session = SimpleNamespace(
         header_list_bytes=1 << 16,
@@ -135,7 +135,7 @@ class SlowStream(Stream):
         return sum(map(len, self.sent)) if self.is_slow else 0
 
 
-def test_a_slow_client_gets_no_more_than_it_takes() -> None:
+def test_slow_client_gets_backpressure() -> None:
     member = filled()
     stream = SlowStream()
     call = member.service("KV").range_stream(stream, Caller())  # type: ignore[arg-type]
@@ -161,7 +161,7 @@ def test_a_slow_client_gets_no_more_than_it_takes() -> None:
     assert not any(decode(m.RangeResponse, inner_of(body)).count for body in stream.sent[:-1])
 
 
-def test_no_rows_are_one_message() -> None:
+def test_empty_range_stream_has_one_message() -> None:
     member = filled()
     stream = SlowStream()
     stream.is_slow = False
@@ -195,9 +195,7 @@ ORDERS = [(order, target) for order in m.SortOrder for target in m.SortTarget]
 
 @pytest.mark.parametrize("end", [b"", b"\0", b"k1"])
 @pytest.mark.parametrize(("order", "target"), ORDERS)
-def test_a_stream_says_what_a_range_says(
-    end: bytes, order: m.SortOrder, target: m.SortTarget
-) -> None:
+def test_range_stream_matches_range(end: bytes, order: m.SortOrder, target: m.SortTarget) -> None:
     member = OneMember()
     for key in (b"k0", b"k0\0", b"k01", b"k1", b"k0\0\0", b"k0"):
         member.must("Put", m.PutRequest(key, key[::-1] * 9), m.PutResponse)
@@ -240,7 +238,7 @@ def inner_of(body: bytes) -> bytes:
     return body[at + 1 :]
 
 
-def test_who_stops_taking_altogether_loses_the_answer_and_pins_nothing() -> None:
+def test_stalled_client_is_dropped_and_pins_no_revision() -> None:
     member = filled()
     stream = SlowStream()
     call = member.service("KV").range_stream(stream, Caller())  # type: ignore[arg-type]
@@ -335,7 +333,7 @@ def test_a_transaction_that_cannot_be_answered_reads_no_more(trouble: str) -> No
     assert (answer.error is not None) == (trouble == "snapshot")
 
 
-def test_a_transaction_that_waits_for_its_turn_shows_nothing_once_users_count() -> None:
+def test_queued_anonymous_txn_is_refused_once_auth_is_enabled() -> None:
     member = filled()
     member.must("UserAdd", ma.AuthUserAddRequest("root", "p"), ma.HeaderOnly)
     member.must("UserGrantRole", ma.AuthUserGrantRoleRequest("root", "root"), ma.HeaderOnly)

@@ -75,13 +75,13 @@ def laggard() -> OneOfTwo:
         {n for n, one in METHODS.items() if one.level is Level.ROOT} - OWN_STATE - FOR_STANDBYS
     ),
 )
-def test_nobody_does_what_only_root_may(name: str) -> None:
+def test_anonymous_caller_cannot_act_as_root(name: str) -> None:
     answer = laggard().call(name, REQUESTS.get(name) or METHODS[name].request())
     assert answer.error in (AUTH_OLD_REVISION, USER_EMPTY)
 
 
 @pytest.mark.parametrize(("method", "rest"), [("POST", ""), ("PUT", "/5"), ("DELETE", "/5")])
-def test_nobody_changes_members_by_version_2(method: str, rest: str) -> None:
+def test_anonymous_caller_cannot_change_members_over_v2(method: str, rest: str) -> None:
     member, reply = laggard(), HttpAnswer()
     headers, body = {b"content-type": b"application/json"}, b'{"peerURLs":["http://h:1"]}'
     request = HttpRequest(method, f"/v2/members{rest}", "", headers, body)
@@ -89,7 +89,7 @@ def test_nobody_changes_members_by_version_2(method: str, rest: str) -> None:
     assert (reply.status, member.changes_count) == (401, 0)
 
 
-def test_nobody_is_told_the_names_of_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_anonymous_caller_sees_no_key_names(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "USAGE_STEP_ROWS", 1)
     member = laggard()
     member.news = None
@@ -103,7 +103,7 @@ def test_nobody_is_told_the_names_of_keys(monkeypatch: pytest.MonkeyPatch) -> No
 
 @pytest.mark.parametrize("caller", [ROOT, USER, Caller()])
 @pytest.mark.parametrize("was_on", [True, False])
-def test_a_snapshot_is_for_who_is_root_when_it_is_written(was_on: bool, caller: Caller) -> None:
+def test_snapshot_requires_root_after_the_export(was_on: bool, caller: Caller) -> None:
     member, stream = laggard(), Stream()
     change(member, AuthOp.USER_GRANT_ROLE, ma.AuthUserGrantRoleRequest("u", "root"))
     if was_on and caller.common_name:
@@ -120,7 +120,7 @@ def test_a_snapshot_is_for_who_is_root_when_it_is_written(was_on: bool, caller: 
 
 
 @pytest.mark.parametrize("changed", ["root", "u"])
-def test_a_snapshot_is_not_for_a_login_with_a_former_password(changed: str) -> None:
+def test_snapshot_is_refused_after_a_password_change(changed: str) -> None:
     member, stream = laggard(), Stream()
     member.catch_up()
     member.machine.tokens.assign("token", "root")

@@ -80,9 +80,7 @@ def test_a_read_waits_for_the_leader(name: str, request_: Message) -> None:
         ("Status", m.StatusRequest()),
     ],
 )
-def test_who_accepts_a_stale_answer_gets_one_without_the_leader(
-    name: str, request_: Message
-) -> None:
+def test_serializable_read_needs_no_leader(name: str, request_: Message) -> None:
     member = Unconfirmed()
     assert member.call(name, request_).body is not None
     assert not member.waiting
@@ -123,7 +121,7 @@ def test_a_lock_whose_lease_ended_meanwhile_is_not_given() -> None:
     assert waiting.error.message == "mutex: session is expired"
 
 
-def test_who_cannot_be_given_a_lock_leaves_the_queue() -> None:
+def test_refused_lock_waiter_leaves_the_queue() -> None:
     member, waiting = with_waiting_lock()
     member.waiting.pop().rejected(Rejected([], Rejection.LEADER_CHANGED))
     assert waiting.error == TIMEOUT
@@ -148,7 +146,7 @@ def test_a_call_is_answered_if_a_copy_has_begun_before_its_confirmation(name: st
     assert (answer.body is None) != (answer.error is None)
 
 
-def test_who_waits_for_a_lock_is_answered_if_a_copy_has_begun_and_nobody_leads() -> None:
+def test_lock_waiter_gets_an_error_during_a_leaderless_copy() -> None:
     member, waiting = with_waiting_lock()
     begin_copy(member)
     member.waiting.pop().rejected(Rejected([], Rejection.LEADER_CHANGED))
@@ -168,7 +166,7 @@ def test_an_observer_is_first_sent_the_current_leader() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(METHODS))
-def test_who_calls_is_asked_also_where_auth_was_off_when_the_call_came(name: str) -> None:
+def test_read_is_authorized_if_auth_was_enabled_meanwhile(name: str) -> None:
     """A member that lags does not know yet that auth was enabled."""
     method = METHODS[name]
     member = Unconfirmed()

@@ -158,5 +158,5 @@ def tell(seed: int, method: str) -> int:
 
 
 @pytest.mark.parametrize("method", ["Lock", "Campaign"])
-def test_who_holds_the_lock_has_the_first_key(method: str) -> None:
+def test_lock_holder_has_the_oldest_key(method: str) -> None:
     assert sum(tell(seed, method) for seed in range(STORIES)) > STORIES

@@ -39,7 +39,7 @@ def holds(answer: Answer, lease: int) -> bool:
     return decode(ml.LockResponse, answer.body).key == b"l/%x" % lease
 
 
-def test_one_after_another_in_order() -> None:
+def test_lock_is_granted_in_arrival_order() -> None:
     member = with_leases(4)
     answers = {lease: lock(member, lease) for lease in (1, 2, 3, 4)}
     assert [holds(answers[lease], lease) for lease in answers] == [True, False, False, False]
@@ -49,7 +49,7 @@ def test_one_after_another_in_order() -> None:
         assert [holds(answers[i], i) for i in answers] == [i <= lease + 1 for i in answers]
 
 
-def test_a_lease_that_ends_lets_the_next_one_in() -> None:
+def test_ended_lease_passes_the_lock_on() -> None:
     member = with_leases(2)
     lock(member, 1)
     waiting = lock(member, 2)
@@ -58,7 +58,7 @@ def test_a_lease_that_ends_lets_the_next_one_in() -> None:
     assert holds(waiting, 2)
 
 
-def test_who_waits_with_a_lease_that_ends_is_told_and_never_holds_it() -> None:
+def test_waiter_with_an_ended_lease_gets_an_error() -> None:
     member = with_leases(2)
     lock(member, 1)
     waiting = lock(member, 2)
@@ -71,7 +71,7 @@ def test_who_waits_with_a_lease_that_ends_is_told_and_never_holds_it() -> None:
     assert waiting.body is None
 
 
-def test_who_goes_away_loses_the_place() -> None:
+def test_cancelled_waiter_leaves_the_queue() -> None:
     member = with_leases(3)
     lock(member, 1)
     gone, next_one = lock(member, 2), lock(member, 3)
@@ -87,7 +87,7 @@ def test_who_goes_away_loses_the_place() -> None:
 
 
 @pytest.mark.parametrize("trouble", ["none", "out of touch", "slow"])
-def test_a_place_that_has_become_the_first_is_given_up_only_at_once(trouble: str) -> None:
+def test_first_key_is_deleted_only_right_after_a_cancellation(trouble: str) -> None:
     """Else the caller may hold the lock by now, through another member."""
     member = with_leases(2)
     lock(member, 1)
@@ -106,7 +106,7 @@ def test_a_place_that_has_become_the_first_is_given_up_only_at_once(trouble: str
     assert not member.machine.hub.watchers_count
 
 
-def test_a_member_that_is_cut_off_leaves_the_first_place_to_its_caller(
+def test_partitioned_member_keeps_the_first_key(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     member = with_leases(2)
@@ -124,7 +124,7 @@ def test_a_member_that_is_cut_off_leaves_the_first_place_to_its_caller(
 @pytest.mark.parametrize("method", ["Lock", "Campaign"])
 @pytest.mark.parametrize("steps_before", [0, 1, 2])
 @pytest.mark.parametrize("is_compacted", [False, True])
-def test_who_asks_again_keeps_the_lock_however_late_the_first_call_is_given_up(
+def test_late_cancellation_does_not_release_a_retried_lock(
     method: str, steps_before: int, monkeypatch: pytest.MonkeyPatch, *, is_compacted: bool
 ) -> None:
     """The deletion comes after so many commands of the second call, or after its answer."""
@@ -204,7 +204,7 @@ def test_a_lock_that_was_won_at_once_is_taken_again_without_a_write() -> None:
     assert member.machine.kv.revision == revision
 
 
-def test_without_a_lease_one_of_a_minute_is_granted() -> None:
+def test_lock_without_a_lease_gets_one_for_a_minute() -> None:
     member = OneMember()
     answer = lock(member, 0)
     assert answer.body is not None
@@ -315,7 +315,7 @@ class Batching(OneMember):
         return count
 
 
-def test_a_crowd_shares_each_look_at_its_queue() -> None:
+def test_waiters_share_one_scan_of_the_queue() -> None:
     """Else its cost grows with the square: two thousand held a member up until another one led."""
     member, count = Batching(), 128
     for lease in range(1, count + 1):

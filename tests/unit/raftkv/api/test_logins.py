@@ -82,7 +82,7 @@ def test_a_changed_password_counts_at_once(member: OneMember) -> None:
     assert HASHED == ["p", "p", "new"]
 
 
-def test_nothing_is_hashed_for_who_has_gone(member: OneMember) -> None:
+def test_cancelled_login_is_not_hashed(member: OneMember) -> None:
     member.holds_aside = True
     gone, stays = log_in(member, "u", "p"), log_in(member, "u", "x")
     assert gone.closed is not None

@@ -42,7 +42,7 @@ def test_a_downgrade_needs_no_preparation(
     assert text in answer.error.message
 
 
-def test_there_is_nothing_to_cancel() -> None:
+def test_cancelling_a_downgrade_is_a_no_op() -> None:
     request = m.DowngradeRequest(m.DowngradeAction.CANCEL)
     found = OneMember().must("Downgrade", request, m.DowngradeResponse)
     assert found.version == CLUSTER_VERSION

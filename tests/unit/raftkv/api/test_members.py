@@ -17,7 +17,7 @@ class Unpublished(OneMember):
         )
 
 
-def test_a_member_that_serves_names_itself_though_it_has_not_told_the_others_yet() -> None:
+def test_member_lists_its_own_urls_before_publishing_them() -> None:
     host = Unpublished()
     rows = host.service("Cluster").describe_members()  # type: ignore[arg-type]
     assert [(row.name, row.clientURLs) for row in rows] == [("m", ["http://c"]), ("", [])]

@@ -31,7 +31,7 @@ def test_expired_keys_of_v2() -> None:
     assert read(member, "etcd_debugging_store_expires_total") == 2
 
 
-def test_events_that_a_client_does_not_take() -> None:
+def test_unread_events_count_as_pending() -> None:
     member, stream = OneMember(), Stream()
     watch = WatchStream(member.api.watch, stream, Caller())  # type: ignore[arg-type]
     watch.receive(encode(m.WatchRequest(create_request=m.WatchCreateRequest(b"k"))))

@@ -30,7 +30,7 @@ from tests.kit.one_member import METHODS, HttpAnswer, OneMember
         ("AuthEnable", ma.Nothing()),
     ],
 )
-def test_a_refusal_keeps_nothing(name: str, request_: Message) -> None:
+def test_refusal_leaks_no_memory(name: str, request_: Message) -> None:
     member = OneMember()
     assert member.call(name, request_).error is not None
     gone = weakref.ref(member)
@@ -39,7 +39,7 @@ def test_a_refusal_keeps_nothing(name: str, request_: Message) -> None:
     assert gone() is None
 
 
-def test_what_is_no_message_is_refused_when_the_call_is_repeated() -> None:
+def test_malformed_message_is_refused_on_a_retry() -> None:
     """It is decoded only once this member knows the login."""
     member = OneMember()
     member.machine.auth.enabled = True

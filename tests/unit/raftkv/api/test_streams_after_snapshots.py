@@ -62,7 +62,9 @@ def open_stream(member: Any, kind: Any) -> Stream:
 
 @pytest.mark.parametrize("is_revoked", [False, True])
 @pytest.mark.parametrize("kind", ASKED)
-def test_a_value_is_shown_by_the_rights_that_came_with_it(kind: type, is_revoked: bool) -> None:
+def test_stream_uses_the_permissions_of_the_installed_snapshot(
+    kind: type, is_revoked: bool
+) -> None:
     member, leader = secured(), secured()
     stream = open_stream(member, kind)
     if is_revoked:

@@ -36,7 +36,7 @@ class OneOfFive(OneMember):
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_whoever_is_asked_keeps_the_members_that_the_quorum_needs(leads: bool) -> None:
+def test_any_member_refuses_a_change_that_loses_the_quorum(leads: bool) -> None:
     host = OneOfFive({4, 5}, leads=leads)
     with pytest.raises(ApiError, match="unhealthy cluster"):
         host.service("Cluster").check_quorum_after_remove(MemberId(3))
@@ -48,7 +48,7 @@ def test_whoever_is_asked_keeps_the_members_that_the_quorum_needs(leads: bool) -
     host.service("Cluster").check_quorum_after_remove(MemberId(3))
 
 
-def test_a_leader_notices_a_machine_whose_connection_still_stands() -> None:
+def test_leader_notices_a_dead_peer_with_an_open_connection() -> None:
     host = OneOfFive({4, 5}, leads=True)
     host.is_disconnected = False
     with pytest.raises(ApiError, match="unhealthy cluster"):

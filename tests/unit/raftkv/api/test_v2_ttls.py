@@ -11,7 +11,7 @@ from tests.kit.one_member import HttpAnswer, OneMember
 
 
 @pytest.mark.parametrize("elections_count", [0, 1, 2])
-def test_it_begins_after_a_read_within_one_term(elections_count: int) -> None:
+def test_ttl_starts_after_a_read_barrier_in_the_same_term(elections_count: int) -> None:
     """Only then the leader's time has come ahead of the answer."""
 
     class Paused(OneMember):

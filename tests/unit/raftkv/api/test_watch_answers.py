@@ -74,7 +74,7 @@ def test_large_values_are_sent_in_several_answers() -> None:
     assert [revisions for _, revisions in watching.answers()] == [[2, 3], [4, 5], [6]]
 
 
-def test_what_was_read_before_a_compaction_is_sent_before_its_news() -> None:
+def test_buffered_events_precede_the_compaction_notice() -> None:
     watching = Watching()
     for _ in range(SLICE_ROWS + 10):
         watching.put(b"a")
@@ -97,7 +97,7 @@ def revisions_by_watch(watching: Watching) -> dict[int, list[int]]:
     return found
 
 
-def test_watches_that_miss_the_same_are_read_for_once() -> None:
+def test_equally_lagging_watches_share_one_history_read() -> None:
     watching = Watching()
     for _ in range(20):
         watching.put(b"a")
@@ -107,7 +107,7 @@ def test_watches_that_miss_the_same_are_read_for_once() -> None:
     assert revisions_by_watch(watching) == {i: [*range(2, 22)] for i in range(100)}
 
 
-def test_a_thousand_watches_of_a_client_that_does_not_read_take_what_one_stream_may() -> None:
+def test_unread_watches_share_the_buffer_limit_of_their_stream() -> None:
     watching = Watching()
     for _ in range(1000):
         watching.create(m.WatchCreateRequest(b"a", b"b"))
@@ -164,13 +164,13 @@ def test_refusals_say_why(request_: m.WatchCreateRequest, reason: str) -> None:
     assert answer.cancel_reason == reason
 
 
-def test_a_refused_watch_takes_no_number() -> None:
+def test_refused_watch_consumes_no_id() -> None:
     watching = Watching()
     assert watching.create(m.WatchCreateRequest(b"b", b"a")).canceled
     assert [watching.create(m.WatchCreateRequest(b"a")).watch_id for _ in range(2)] == [0, 1]
 
 
-def test_a_number_that_was_chosen_and_given_up_is_not_passed_over() -> None:
+def test_cancelled_explicit_id_is_assigned_again() -> None:
     watching = Watching()
     for chosen in (0, 1, 7):
         watching.create(m.WatchCreateRequest(b"a", watch_id=chosen))
@@ -178,7 +178,7 @@ def test_a_number_that_was_chosen_and_given_up_is_not_passed_over() -> None:
     assert watching.create(m.WatchCreateRequest(b"a")).watch_id == 1
 
 
-def test_a_client_may_choose_any_number_for_a_watch() -> None:
+def test_client_can_choose_any_watch_id() -> None:
     """Also a negative one, as in etcd."""
     member, stream = OneMember(), Stream()
     watch = WatchStream(member.api.watch, stream, Caller())  # type: ignore[arg-type]
@@ -193,7 +193,7 @@ def test_a_client_may_choose_any_number_for_a_watch() -> None:
     assert answers[-1].canceled
 
 
-def test_many_watches_that_missed_nothing_get_what_comes_while_they_are_let_go() -> None:
+def test_watches_get_events_while_their_cohort_is_released() -> None:
     watching = Watching()
     count = TOLD_TOGETHER + 2
     for _ in range(count):

@@ -43,7 +43,7 @@ class Waiter:
         self.seen.append(error.code)
 
 
-def test_the_others_are_answered(caplog: pytest.LogCaptureFixture) -> None:
+def test_failing_waiter_does_not_block_other_results(caplog: pytest.LogCaptureFixture) -> None:
     waiters = [Waiter(), Waiter(fails=True), Waiter(fails=True), Waiter()]
     with caplog.at_level(logging.ERROR):
         notify_applied(waiters, [1, 2, 3, 4])
@@ -52,12 +52,12 @@ def test_the_others_are_answered(caplog: pytest.LogCaptureFixture) -> None:
     assert len(caplog.records) == 4
 
 
-def test_a_missing_result_is_no_bug_of_an_answer() -> None:
+def test_missing_result_raises() -> None:
     with pytest.raises(ValueError, match="shorter"):
         notify_applied([Waiter(), Waiter()], [1])
 
 
-def test_the_others_are_refused() -> None:
+def test_failing_waiter_does_not_block_other_rejections() -> None:
     waiters = [Waiter(fails=True), Waiter()]
     notify_rejected(Rejected(waiters, Rejection.NO_LEADER))
     assert [waiter.seen for waiter in waiters] == [[], ["told"]]

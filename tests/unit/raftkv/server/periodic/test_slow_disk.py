@@ -31,12 +31,12 @@ def run(
     return found
 
 
-def test_the_fastest_shall_lead_after_the_window() -> None:
+def test_fastest_voter_is_chosen_after_the_window() -> None:
     found = run(SlowDisk(ELECTION_MS), 5000, 30, SLOW, m1=FAST, m2=[0.002] * SAMPLES_MIN)
     assert found == [(5000 + WINDOW_ELECTIONS * ELECTION_MS, B)]
 
 
-def test_it_rests_after_a_hand_over() -> None:
+def test_transfer_is_followed_by_a_cooldown() -> None:
     found = run(SlowDisk(ELECTION_MS), 1000, 2 * REST_ELECTIONS, SLOW, m1=FAST)
     assert len(found) == 2
     assert found[1][0] - found[0][0] >= REST_ELECTIONS * ELECTION_MS
@@ -53,7 +53,7 @@ def test_it_rests_after_a_hand_over() -> None:
     ],
     ids=["fast", "below the floor", "not much slower", "few syncs", "few acknowledgements"],
 )
-def test_it_stays(own: list[float], other: list[float]) -> None:
+def test_leader_keeps_leading(own: list[float], other: list[float]) -> None:
     assert run(SlowDisk(ELECTION_MS), 1000, 60, own, m1=other) == []
 
 
