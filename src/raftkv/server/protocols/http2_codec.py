@@ -9,7 +9,7 @@ from raftkv.server.sockets.connection import Connection
 
 
 class RequestHandler(http2.Handler, Protocol):
-    """What is done with the requests of one connection."""
+    """Serves one connection: ``http2_calls.Http2Calls``, or in a worker ``workers.relays.RelayedCalls``."""
 
     messages_count: int
     """Messages of calls that take several."""

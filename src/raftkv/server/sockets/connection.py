@@ -68,7 +68,7 @@ class AcceptMetrics:
 
 
 class Codec(Protocol):
-    """One protocol on a connection."""
+    """One protocol on a connection: ``protocols.http2_codec.Http2Codec`` or ``protocols.http1.Http1Codec``."""
 
     def receive(self, data: bytes) -> None:
         """Take bytes; what comes of them is announced by ``Connection.touch``."""
