@@ -7,6 +7,7 @@ A hostile file gets ``DamagedDatabaseError``: no page is visited twice, no tree 
 from __future__ import annotations
 
 import mmap
+from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 from types import TracebackType
@@ -93,6 +94,18 @@ class Database:
     def has_commits(self) -> bool:
         """Whether bbolt itself has written to it. Our writer leaves the transaction ids 0 and 1."""
         return self._meta.transaction_id > 1
+
+    def check(self) -> None:
+        """Read every page of the top-level buckets.
+
+        Raises:
+            DamagedDatabaseError: the file is truncated, or a page is damaged.
+        """
+        needed_bytes = self._meta.pages_count * self._meta.page_bytes
+        if self._size < needed_bytes:
+            raise self._damaged(f"truncated to {self._size} of {needed_bytes} bytes")
+        for name in self.bucket_names():
+            deque(self.rows(name), maxlen=0)
 
     def bucket_names(self) -> list[bytes]:
         """The top-level buckets."""

@@ -6,6 +6,7 @@
 ``python -m raftkv.snapshot unpack FILE STORE``  verify one of a member and make a backend of it
 ``python -m raftkv.snapshot check STORE``        check the pages, the rows' checksums and the index
 ``python -m raftkv.snapshot salvage STORE FILE`` as ``export``, even if it is damaged
+``python -m raftkv.snapshot seal FILE``          check a copy of etcd's database, and append its hash
 
 A gigabyte is seconds of computing, which the member's loop and its clients must not feel. ``spool``
 and ``pages`` print what they have written as JSON, and ``check`` the corrections for unknown checksums.
@@ -24,7 +25,9 @@ from typing import Final
 
 from raftkv.backend.checking import check_everything
 from raftkv.backend.errors import DAMAGE_EXIT_CODE, CorruptionError, StorageError
+from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.snapshot.between_members import spool_file, spool_pages, unpack_file
+from raftkv.snapshot.copies import seal_copy
 from raftkv.snapshot.export import export_file, reading
 
 NICE: Final = 10
@@ -48,6 +51,7 @@ _VERBS: Final[dict[str, Callable[..., object]]] = {
     "spool": lambda store, target: _tell(spool_file(store, target)),
     "pages": lambda store, target: _tell(spool_pages(store, target)),
     "unpack": unpack_file,
+    "seal": seal_copy,
 }
 
 
@@ -57,7 +61,7 @@ def main() -> int:
     os.nice(NICE)
     try:
         _VERBS[verb](*map(Path, paths))
-    except (StorageError, OSError, ValueError) as error:
+    except (StorageError, DamagedDatabaseError, OSError, ValueError) as error:
         print(error, file=sys.stderr)
         return DAMAGE_EXIT_CODE if isinstance(error, CorruptionError) else 1
     return 0

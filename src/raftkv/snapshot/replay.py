@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import os
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -17,11 +15,10 @@ from raftkv.bbolt.writer import write_database
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.export import new_file
 from raftkv.snapshot.live_rows import keep_live
-from raftkv.snapshot.source import database_bytes
+from raftkv.snapshot.source import append_hash, database_bytes
 
 UNKNOWN_TTL_S: Final = 60
 """For a lease that had ended before anybody asked how long it was granted for."""
-_READ_BYTES: Final = 1 << 20
 
 
 class Continuation(Protocol):
@@ -142,10 +139,4 @@ def write_replayed(
     """
     with Database(path, database_bytes(path)) as database, new_file(target) as file:
         write_database(file, _replay(database, continuation, target.parent if compacts else None))
-    digest = hashlib.sha256()
-    with target.open("r+b") as file:
-        for piece in iter(lambda: file.read(_READ_BYTES), b""):
-            digest.update(piece)
-        file.write(digest.digest())
-        file.flush()
-        os.fsync(file.fileno())
+    append_hash(target)

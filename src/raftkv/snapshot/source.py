@@ -1,4 +1,4 @@
-"""Reading a snapshot file: the database, perhaps with a hash behind it."""
+"""The layout of a snapshot file: the database, perhaps with a hash behind it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.bbolt.errors import DamagedDatabaseError
+from raftkv.disk_answers import sync
 
 HASH_BYTES: Final = 32
 ALIGN_BYTES: Final = 512
@@ -58,3 +59,14 @@ def check_hash(path: Path) -> None:
         )
     if expected != digest.digest():
         raise DamagedDatabaseError(f"{path}: the hash does not match: the file is damaged")
+
+
+def append_hash(path: Path) -> None:
+    """Turn a database into a snapshot, and sync it."""
+    digest = hashlib.sha256()
+    with path.open("r+b") as file:
+        while piece := file.read(_READ_BYTES):
+            digest.update(piece)
+        file.write(digest.digest())
+        file.flush()
+        sync(file.fileno())

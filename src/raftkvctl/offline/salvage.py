@@ -7,7 +7,6 @@ history removes the damage if it is in an old value.
 
 from __future__ import annotations
 
-import hashlib
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing, suppress
@@ -25,7 +24,6 @@ from raftkv.backend.environment import Environment, RowWrite, View, translating_
 from raftkv.backend.errors import CorruptionError
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.backend.schema import Table
-from raftkv.disk_answers import sync
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.wal import read_log
 from raftkv.raft.settings import RaftSettings
@@ -34,6 +32,7 @@ from raftkv.replica.step import Replica
 from raftkv.server.disks.data_dir import StoreView, load_machine
 from raftkv.server.disks.threads import meta_rows
 from raftkv.snapshot.export import export_file, reading
+from raftkv.snapshot.source import append_hash
 from raftkvctl.offline.member_directory import read_boot
 from raftkvctl.offline.whole_files import making
 from raftkvctl.options import UsageError
@@ -72,20 +71,10 @@ def salvage(data_dir: Path, wal_dir: Path | None, target: Path) -> Salvaged:
                 _drop_history(scratch, report)
             with making(target) as file:
                 export_file(Path(folder), file)
-                _append_hash(file)
+                append_hash(file)
         except (BackendError, DecodeError, ValueError, IndexError) as error:
             raise UsageError(f"cannot salvage {store} ({error}): restore a snapshot") from None
     return report
-
-
-def _append_hash(snapshot: Path) -> None:
-    digest = hashlib.sha256()
-    with snapshot.open("r+b") as file:
-        while chunk := file.read(1 << 20):
-            digest.update(chunk)
-        file.write(digest.digest())
-        file.flush()
-        sync(file.fileno())
 
 
 def _write(scratch: Environment, rows: Iterator[RowWrite]) -> None:

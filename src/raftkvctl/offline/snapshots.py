@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO
 from etcdwire import messages as m
 from kvclient import Client, KvClientError
 from raftkvctl import printing
-from raftkvctl.grammar import EXIT_ERROR, Commands
+from raftkvctl.grammar import Commands
 from raftkvctl.offline.whole_files import making
 from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.past import archived
@@ -49,6 +49,7 @@ def add_commands(
         allow_abbrev=False,
     )
     command.add_argument("file", type=Path)
+    add_key_flags(command)
     command.set_defaults(run=_snapshot_status)
     command = inner.add_parser(
         "restore",
@@ -183,6 +184,7 @@ def _add_hashkv(
         default=0,
         help="hash the history up to this revision (default: the snapshot's last revision)",
     )
+    add_key_flags(command)
     command.set_defaults(run=_hashkv)
 
 
@@ -259,8 +261,10 @@ def _make_private(path: Path) -> BinaryIO:
 
 def _snapshot_status(options: Options, arguments: argparse.Namespace) -> int:
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
+    from raftkvctl.past.repositories import open_database  # noqa: PLC0415
 
-    found = restore.inspect(arguments.file)
+    with open_database(arguments.file, arguments) as database:
+        found = restore.inspect(database)
     size = printing.size_text(found.size_bytes)
     row = [f"{found.hash:x}", str(found.revision), str(found.keys_count), size, found.version]
     if options.output == "json":
@@ -289,12 +293,10 @@ def _snapshot_status(options: Options, arguments: argparse.Namespace) -> int:
 
 def _hashkv(options: Options, arguments: argparse.Namespace) -> int:
     from raftkvctl.past import history_hash  # noqa: PLC0415 - takes a while
+    from raftkvctl.past.repositories import open_database  # noqa: PLC0415
 
-    try:
-        found = history_hash.hash_history(arguments.file, arguments.rev)
-    except history_hash.HistoryError as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return EXIT_ERROR
+    with open_database(arguments.file, arguments) as database:
+        found = history_hash.hash_history(database, arguments.rev)
     row = [str(found.hash), str(found.revision), str(found.compact_revision)]
     if options.output == "json":
         names = ("hash", "hashRevision", "compactRevision")
@@ -323,8 +325,7 @@ def _open_source(
     """Give the database that a command names, and the changes after it. ``near`` has room for copies."""
     from kvbackup.errors import BeyondEndError  # noqa: PLC0415
     from kvbackup.repository.planning import Point  # noqa: PLC0415 - takes a while
-    from kvbackup.snapshot_files import is_packed_file  # noqa: PLC0415
-    from raftkvctl.past.repositories import demand_file, open_backup  # noqa: PLC0415
+    from raftkvctl.past.repositories import demand_file, open_backup, open_database  # noqa: PLC0415
 
     source: Path | str = arguments.file
     if isinstance(source, str):
@@ -341,11 +342,8 @@ def _open_source(
         return
     demand_file(source)
     continuation = archived.read_flags(arguments)
-    if source.is_file() and is_packed_file(source):
-        with open_backup(source, Point(), arguments, near) as backup:
-            yield backup.database, continuation
-    else:
-        yield source, continuation
+    with open_database(source, arguments, near) as database:
+        yield database, continuation
     if continuation:
         continuation.warn_if_unchecked(source)
         continuation.warn_if_ended_before(source)

@@ -10,6 +10,7 @@ from pathlib import Path
 from etcdwire.changes.segments import Span
 from etcdwire.data_classes import changeable
 from kvbackup.archiver import plain_folder
+from kvbackup.errors import BackupError
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import list_spans
 from kvclient.archive.following import Following
@@ -55,7 +56,7 @@ def add_commands(
         help="write progress metrics to this file, for Prometheus' textfile collector",
     )  # fmt: skip
     add_key_flags(command, writes=True)
-    command.set_defaults(run=_archive)
+    command.set_defaults(run=_archive, old_key_file=None)
 
 
 def _archive(options: Options, arguments: argparse.Namespace) -> int:
@@ -64,10 +65,10 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         raise UsageError(
             "--rev and --verify are for folders: check a repository with snapshot verify"
         )
+    if isinstance(folder, Path) and arguments.verify:
+        return _verify(options, folder, arguments)
     if isinstance(folder, Path) and arguments.encryption_key_file is not None:
         raise UsageError(f"only a repository is encrypted: name file://{folder.resolve()}")
-    if isinstance(folder, Path) and arguments.verify:
-        return _verify(options, folder, arguments.snapshots)
     if arguments.snapshots:
         raise UsageError("snapshots are for --verify")
     age_s = parse_duration_s(arguments.age)
@@ -148,20 +149,22 @@ def _format_metrics(first_revision: int, revision: int, second: int) -> str:
     )
 
 
-def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
+def _verify(options: Options, folder: Path, arguments: argparse.Namespace) -> int:
     if options.output not in ("simple", "json"):
         printing.refuse(options.output)
     from raftkvctl.offline.restore import demand_end  # noqa: PLC0415 - takes a while
+    from raftkvctl.past.repositories import open_database  # noqa: PLC0415
 
     found = verify(folder)
     reaching, lines, end = [], [], find_end(found.runs)
     # Where segments overlap, a snapshot may lead through others than those that were compared.
     overlap = any(two.first <= one.last for one, two in pairwise(list_spans(folder)))
-    for path in snapshots:
+    for path in arguments.snapshots:
         wanted = Continuation(folder, 0, 0, found.damaged)
         try:
-            demand_end(path, wanted, reads_all=overlap or bool(found.foreign))
-        except (UsageError, OSError) as error:
+            with open_database(path, arguments) as database:
+                demand_end(database, wanted, reads_all=overlap or bool(found.foreign))
+        except (UsageError, BackupError, OSError) as error:
             lines.append(_describe_failure(path, error))
             if options.output == "json":
                 _say(lines[-1])
@@ -185,7 +188,7 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
                 print(f"missing: {gap.first} to {gap.last}")
         for line in (*map(" ".join, found.damaged), *found.foreign, *lines):
             print(line)
-    is_whole = bool(reaching) if snapshots else not gaps
+    is_whole = bool(reaching) if arguments.snapshots else not gaps
     return 0 if is_whole and not found.damaged and not found.foreign else EXIT_ERROR
 
 

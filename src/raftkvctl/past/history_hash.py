@@ -8,13 +8,14 @@ from crc32c import crc32c
 
 from etcdwire.changes.rows import key_of
 from etcdwire.data_classes import frozen
+from kvbackup.errors import BackupError
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.reader import Database
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.source import database_bytes
 
 
-class HistoryError(Exception):
+class HistoryError(BackupError):
     """A file that has no such history; exit code 1, as etcdutl's."""
 
 

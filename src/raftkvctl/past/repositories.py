@@ -27,6 +27,8 @@ from kvbackup.storage.folder import FolderStorage
 from kvbackup.storage.urls import Location, open_url
 from kvclient.archive import ArchiveError
 from kvclient.archive.stream import Part, StreamedChanges
+from raftkv.bbolt.errors import DamagedDatabaseError
+from raftkv.snapshot.copies import seal_copy
 from raftkvctl.keys.running import raise_signals
 from raftkvctl.options import UsageError
 
@@ -163,6 +165,8 @@ def open_backup(
             content = snapshot_files.unpack(packed, scratch, meter=Meter(say))
             if content.database != packed and packed != source:
                 packed.unlink()
+            if content.is_copy:
+                _seal(content.database, name)
             if content.v2_keys is not None:
                 say(f"Warning: {name} has the v2 keys of an etcd, which only the charm restores")
             yield Backup(content.database, continuation, scratch, name)
@@ -178,6 +182,26 @@ def open_backup(
                 "not be compared. That matters only if the cluster was restored or rebuilt between "
                 "them. A new snapshot ends this warning."
             )
+
+
+@contextmanager
+def open_database(
+    source: Path, arguments: argparse.Namespace, near: Path | None = None
+) -> Iterator[Path]:
+    """Give the database in a snapshot file. A plain one needs no temporary folder."""
+    if source.is_file() and snapshot_files.is_packed_file(source):
+        with open_backup(source, Point(), arguments, near) as backup:
+            yield backup.database
+    else:
+        yield source
+
+
+def _seal(database: Path, name: str) -> None:
+    try:
+        seal_copy(database)
+    except DamagedDatabaseError as error:
+        raise UsageError(f"{error}: use another snapshot") from None
+    say(f"Warning: {name}: {snapshot_files.COPY_WARNING}")
 
 
 def _decrypt(source: Path, keys: Sequence[str], target: Path) -> Path:

@@ -41,6 +41,7 @@ from etcd_charm.workload.engines.interface import (
     RestoreReport,
 )
 from kvbackup.repository.latest import describe_omitted
+from kvbackup.snapshot_files import COPY_WARNING
 from kvbackup.storage.encrypted import is_encrypted
 
 TAKES_WRITES = "with the restored data this cluster takes writes, and follows no other one"
@@ -78,7 +79,7 @@ def verify_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     with _find_source(context, event, params) as (source, warning):
         context.reconciler.adopt_options(juju)
         proof = context.workload.snapshots.verify_snapshot(wanted, juju.storage, source)
-    add_warnings(event, warning)
+    add_warnings(event, warning, COPY_WARNING if proof.is_copy else "")
     name = params.time or params.revision or params.id or params.repository or source
     event.set_results({"output": f"a member serves from {name}", "revision": str(proof.revision)})
 
@@ -131,7 +132,8 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     _say_restored(context, event, juju, order, report.revision)
     v2_left = V2_LEFT.format(report.v2_left) if report.v2_left else ""
     took_no_writes = facts.view and (facts.view.standby or facts.view.is_fenced)
-    add_warnings(event, warning, v2_left, TAKES_WRITES if took_no_writes else "", changes)
+    copy = COPY_WARNING if report.is_copy else ""
+    add_warnings(event, warning, copy, v2_left, TAKES_WRITES if took_no_writes else "", changes)
 
 
 def _describe_role_changes(context: ActionContext, facts: Facts, report: RestoreReport) -> str:

@@ -26,6 +26,7 @@ from etcd_charm.workload.backups import snapshots, v2_keys
 from etcd_charm.workload.backups.time_limits import extend_limit
 from etcd_charm.workload.certificates import issue_leaf
 from etcd_charm.workload.cluster_view import is_fence
+from etcd_charm.workload.engines.install import install_own_build
 from etcd_charm.workload.engines.interface import (
     Engine,
     Proof,
@@ -40,7 +41,7 @@ from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import RestoreProgress, StateStore, UnitState
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcdwire.data_classes import frozen
-from kvbackup.snapshot_files import SnapshotContent
+from kvbackup.snapshot_files import SnapshotContent, lacks_hash
 from kvclient import Client, ClientTLS, KvClientError
 
 logger = logging.getLogger(__name__)
@@ -68,6 +69,10 @@ RESTORED_COPIES = 1
 """A store is about as large as its snapshot. A restore is only refused for what it surely needs."""
 VERIFIED_COPIES = 2
 """Values that fill half a page make it twice as large, and no check is worth a full disk."""
+NO_HASH = (
+    "it has no hash, so it may be truncated: copy it here again. If it is a copy of etcd's "
+    "member/snap/db, pack it first: tar czf snapshot.tar.gz db"
+)
 
 
 @frozen
@@ -157,7 +162,11 @@ def prepare_restore(
     machine.store.change(restore=memory)
     unserved = v2_target if v2_target.is_file() else None
     return RestoreReport(
-        RestoreState.READY, revision=proof.revision, v2_left=unserved, roles=proof.roles
+        RestoreState.READY,
+        revision=proof.revision,
+        v2_left=unserved,
+        roles=proof.roles,
+        is_copy=proof.is_copy,
     )
 
 
@@ -201,16 +210,31 @@ def _make(machine: Machine, wanted: Wanted, making: Making) -> Iterator[Snapshot
             allows_rollback=making.allows_rollback,
         )
         try:
+            if content.is_copy:
+                _seal_copy(machine.paths, content.database)
             machine.engine.restore(order)
             yield content
         except host.ProgramFailed as error:
             shutil.rmtree(fresh, ignore_errors=True)
+            reason = NO_HASH if lacks_hash(content.database) else error
             raise NeedsOperator(
-                Code.BACKUP_FAILING, f"the snapshot cannot be restored: {error}"
+                Code.BACKUP_FAILING, f"the snapshot cannot be restored: {reason}"
             ) from error
         except NeedsOperator:
             shutil.rmtree(fresh, ignore_errors=True)
             raise
+
+
+def _seal_copy(paths: Paths, database: Path) -> None:
+    """Check a copy of etcd's database file, and give it the hash that both engines demand."""
+    python = install_own_build(paths) / "bin/python"  # the member's engine may be older, or be etcd
+    command = [str(python), "-I", "-m", "raftkv.snapshot", "seal", str(database)]
+    try:
+        host.run_program(command, timeout_s=extend_limit(host.PROGRAM_TIMEOUT_S, database))
+    except host.ProgramFailed as error:
+        reason = str(error).rpartition(f"{database}: ")[2]
+        text = f"the database in the archive failed its check ({reason}): use another snapshot"
+        raise NeedsOperator(Code.BACKUP_FAILING, text) from error
 
 
 def _make_and_prove(
@@ -225,7 +249,7 @@ def _make_and_prove(
         proof = prove(machine, making.target, wanted, access, tree)
         if tree is not None and v2_target is not None and proof.lacks_v2:
             shutil.copyfile(tree, v2_target)
-    return proof
+    return replace(proof, is_copy=content.is_copy)
 
 
 def verify_snapshot(machine: Machine, wanted: Wanted, storage: Path | None, source: Path) -> Proof:

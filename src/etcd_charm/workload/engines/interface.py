@@ -243,6 +243,8 @@ class RestoreReport:
     """The file with the snapshot's keys of v2, if the engine does not serve these."""
     roles: Mapping[str, Sequence[str]] | None = None
     """The roles of each user in the prepared data; `None` if they are not known."""
+    is_copy: bool = False
+    """Whether the snapshot is a copy of etcd's database file, without a hash."""
 
 
 class Engine(Protocol):
@@ -328,6 +330,8 @@ class Proof:
     """Whether the snapshot has keys of v2 that it did not take, because it does not serve v2."""
     roles: Mapping[str, Sequence[str]] | None = None
     """The roles of each user, if it was asked and has answered."""
+    is_copy: bool = False
+    """Whether the snapshot is a copy of etcd's database file, without a hash."""
 
 
 @frozen
