@@ -33,7 +33,8 @@ generate-client-certificates:
 package-client-credentials:
   description: |
     Issue a client certificate for an operator.
-    This is the former name of the `generate-client-certificates` action.
+    The action does the same as `generate-client-certificates`. Like Charmhub's etcd charm, it also
+    writes /home/ubuntu/etcd_credentials.tar.gz, with the files in the directory etcd_credentials.
   params:
     cn:
       type: [string, number]
@@ -111,12 +112,20 @@ snapshot:
     `snapshot.sha256` and `snapshot.size` describe the archive, and `copy.cmd` is a command that
     downloads it. After an upload, `snapshot.id` identifies the snapshot in the bucket. The data comes
     from any healthy voter. Without a quorum, it comes from this unit's member, and the results
-    include a `warning`. For a large database, add `--wait=30m` to `juju run`.
+    include a `warning`. `snapshot.version` is the cluster's API version. For a large database, add
+    `--wait=30m` to `juju run`.
   params:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
       description: Directory for the archive. The action creates the directory if necessary.
+    keys-version:
+      type: string
+      enum: [v2, v3]
+      default: v3
+      description: |
+        Accepted for scripts written for Charmhub's etcd charm. With either value, the archive holds
+        the keys of every API that the cluster serves.
   additionalProperties: false
 restore:
   description: |
@@ -129,8 +138,8 @@ restore:
     charm puts the old data back. After the restore, the cluster's revision is higher than any
     revision that clients may have seen. The results are `restore.id`, `restore.state` and
     `restore.revision`. If the application has only one unit, the result `backup.path` names the
-    archive of the old data. If the restore changes the roles of any users, a `warning` lists those
-    users. For a large database, add `--wait=30m` to `juju run`.
+    archive of the old data, and `backup.sha256sum` is its checksum. If the restore changes the roles
+    of any users, a `warning` lists those users. For a large database, add `--wait=30m` to `juju run`.
   params:
     path:
       type: string
@@ -314,8 +323,8 @@ compact:
     The result `revision` is the oldest revision that remains, and `output` is a summary.
   params:
     revision:
-      type: integer
-      description: The oldest revision to keep. Defaults to the current revision.
+      type: [integer, string]
+      description: The oldest revision to keep. If omitted or empty, the current revision.
     physical:
       type: boolean
       default: false
@@ -400,7 +409,8 @@ debug:
     The action writes an archive to /home/ubuntu on this unit. The archive contains the status, the
     member list, the charm's options, disk and address information, and the engine's configuration
     and log. The archive contains none of the stored keys or values. The result `path` is the
-    location of the archive, and `copy.cmd` is a command that downloads it.
+    location of the archive, and `copy.cmd` is a command that downloads it. `command` and `message`
+    repeat this for scripts written for Charmhub's etcd charm.
   additionalProperties: false
 pre-refresh-check:
   description: |

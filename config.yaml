@@ -211,3 +211,37 @@ options:
       Serve the v2 API from the `etcd` engine even when `auth-enabled` is true. In etcd, v2 requests
       bypass v3 access control. The `raftkv` engine always serves v2, but only to users who have
       access to all keys.
+  tls_cipher_suites:
+    type: string
+    default: ""
+    description: |
+      Comma-separated TLS 1.2 cipher suites that members accept from clients and peers, by Go's
+      names. If empty, the engine's defaults apply. TLS 1.3 is not affected. The charm's own
+      certificates have ECDSA keys, so TLS 1.2 clients need an ECDSA suite unless a TLS provider
+      supplies RSA keys. With the `etcd` engine, the list must include
+      `TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256` and `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256`. Changing
+      this option causes a rolling restart.
+  bind_with_insecure_http:
+    type: boolean
+    default: false
+    description: |
+      Also serve plain HTTP on 127.0.0.1:4001, as `legacy-port=4001` does. Requests on that port carry
+      no certificate, so set `auth-enabled=false` to let them read and write keys.
+  channel:
+    type: string
+    default: auto
+    description: |
+      Has no effect, because this charm installs no snap. It exists so that bundles for Charmhub's
+      etcd charm can be deployed.
+  snapd_refresh:
+    type: string
+    default: max
+    description: Has no effect, because this charm installs no snap.
+  nagios_context:
+    type: string
+    default: juju
+    description: Has no effect. Use the `cos-agent` relation for monitoring.
+  nagios_servicegroups:
+    type: string
+    default: ""
+    description: Has no effect. Use the `cos-agent` relation for monitoring.

@@ -46,6 +46,8 @@ nav:
       - docs/how-to/networks.md
       - docs/how-to/create-a-standby.md
       - docs/how-to/move-in-from-etcd.md
+      - docs/how-to/move-in-from-charmhub.md
+      - docs/how-to/restore-a-charmhub-backup.md
   - Operate:
       - docs/how-to/upgrade.md
       - docs/how-to/scale.md
@@ -60,6 +62,7 @@ nav:
   - Connect clients:
       - docs/how-to/access.md
       - docs/how-to/relate-a-charm.md
+      - docs/how-to/move-an-application.md
       - docs/how-to/cross-model-relations.md
       - docs/how-to/etcd-for-kubernetes.md
       - docs/how-to/use-the-python-client.md
@@ -87,6 +90,7 @@ nav:
       - docs/reference/python-guarantees.md
       - docs/reference/limits.md
       - docs/reference/limits-and-differences.md
+      - docs/reference/charmhub-charm.md
       - docs/reference/etcd-test-suites.md
       - docs/reference/upgrading-from-0.1.md
       - docs/reference/juju-behaviours.md

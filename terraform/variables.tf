@@ -87,8 +87,10 @@ variable "config" {
       "auto-compaction-mode",
       "auto-compaction-retention",
       "bind_to_all_interfaces",
+      "bind_with_insecure_http",
       "certificate-expiry-warning-days",
       "certificate-extra-sans",
+      "channel",
       "early-compaction",
       "election_timeout",
       "enable-v2",
@@ -101,6 +103,8 @@ variable "config" {
       "management_port",
       "memory-limit",
       "metrics-port",
+      "nagios_context",
+      "nagios_servicegroups",
       "network-profile",
       "old-snapshot-keys",
       "pause-after-unit-refresh",
@@ -109,11 +113,13 @@ variable "config" {
       "recovery-window",
       "remove-dead-members-after",
       "restore-drill",
+      "snapd_refresh",
       "snapshot-key",
       "snapshot-retention",
       "snapshot-schedule",
       "snapshot_count",
       "tls",
+      "tls_cipher_suites",
     ])) == 0
     error_message = "The charm has no option of one of these names: ${join(", ", keys(var.config))}."
   }

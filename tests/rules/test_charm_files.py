@@ -29,6 +29,11 @@ OLD_NAMES = {
     "election_timeout",
     "snapshot_count",
     "bind_to_all_interfaces",
+    "bind_with_insecure_http",
+    "nagios_context",
+    "nagios_servicegroups",
+    "snapd_refresh",
+    "tls_cipher_suites",
 }
 """Options with the names that operators of earlier charms know."""
 

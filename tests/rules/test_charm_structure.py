@@ -24,10 +24,11 @@ def test_every_declared_action_has_a_row():
     assert sorted(ACTIONS) == sorted(DECLARED["actions"])
 
 
-def test_every_declared_option_is_read():
+def test_every_declared_option_is_read_or_says_that_it_has_no_effect():
     declared = DECLARED["config"]["options"]
     plain = {name for name, option in declared.items() if option["type"] != "secret"}
-    assert plain <= {name for _, name, _ in settings._OPTIONS}
+    inert = {name for name in plain if declared[name]["description"].startswith("Has no effect")}
+    assert plain - {name for _, name, _ in settings._OPTIONS} == inert
 
 
 @pytest.mark.parametrize("interface", INTERFACES, ids=lambda interface: interface.__name__)

@@ -87,3 +87,10 @@ def test_every_alert_has_a_procedure():
     rules = (ROOT / "src/prometheus_alert_rules/etcd.rules").read_text()
     page = (ROOT / "docs/how-to/monitor.md").read_text()
     assert [name for name in re.findall(r"alert: (\w+)", rules) if f"`{name}`" not in page] == []
+
+
+@pytest.mark.parametrize("name", ["change-the-engine", "fail-over", "restore", "switch-over"])
+def test_a_page_that_changes_clusters_removes_the_old_relation_first(name):
+    page = ROOT / f"docs/how-to/{name}.md"
+    assert "move-an-application.md" in list_links(page)
+    assert "remove each old relation before" in read_prose(page)

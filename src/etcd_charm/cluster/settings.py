@@ -12,6 +12,7 @@ from dataclasses import replace
 from itertools import count
 from typing import Any, Final
 
+from etcd_charm.cluster.cipher_suites import NEEDED_BY_ETCD, parse_suites
 from etcdwire.data_classes import frozen
 from kvbackup.repository.retention import Retention, parse_window
 
@@ -35,6 +36,7 @@ PROFILES: Final = {"lan": (100, 1000), "wan": (500, 5000)}
 MEASURED: Final = "measured"
 METRICS_PORT_MAX: Final = 65000
 """Below the last port: others may be taken."""
+INSECURE_HTTP_PORT: Final = 4001
 LOG_LEVELS: Final = ("debug", "info", "warn", "error")
 AUDIT_LOGS: Final = ("off", "changes", "all")
 ENGINES: Final = ("raftkv", "etcd")
@@ -86,6 +88,9 @@ class Settings:
     """With engine etcd: serve v2, which ignores the users of v3, while auth is on."""
     legacy_port: int = 0
     """A second client port in plain http, on loopback only; 0 for none."""
+    has_insecure_http: bool = False
+    """Whether `bind_with_insecure_http` has chosen the legacy port."""
+    cipher_suites: tuple[str, ...] = ()
     extra_sans: tuple[str, ...] = ()
     network_profile: str = "lan"
     leader_zone: str = ""
@@ -119,6 +124,11 @@ class Settings:
         taken = (self.client_port, self.peer_port, self.legacy_port)
         free = (port for port in count(self.metrics_port) if port not in taken)
         return (next(free), next(free))
+
+    @property
+    def legacy_option(self) -> str:
+        """The option to name if the legacy port cannot be used."""
+        return "bind_with_insecure_http" if self.has_insecure_http else "legacy-port"
 
     @property
     def compacts_early(self) -> bool:
@@ -228,11 +238,14 @@ def _calendar(value: Option) -> object:
     return "" if text == "never" else text
 
 
-def _window(value: Option) -> int:
-    try:
-        return parse_window(str(value).strip())
-    except ValueError as error:
-        raise _UnusableError(str(error)) from None
+def _parsed(parse: Callable[[str], object]) -> "Reader":
+    def read(value: Option) -> object:
+        try:
+            return parse(str(value).strip())
+        except ValueError as error:
+            raise _UnusableError(str(error)) from None
+
+    return read
 
 
 def _dead_after(value: Option) -> int:
@@ -309,6 +322,8 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("auth_enabled", "auth-enabled", _yes_or_no),
     ("enable_v2", "enable-v2", _yes_or_no),
     ("legacy_port", "legacy-port", _whole(0, 65535)),
+    ("has_insecure_http", "bind_with_insecure_http", _yes_or_no),
+    ("cipher_suites", "tls_cipher_suites", _parsed(parse_suites)),
     ("extra_sans", "certificate-extra-sans", _names),
     ("network_profile", "network-profile", _one_of(*PROFILES, MEASURED)),
     ("leader_zone", "leader-zone", _text(_ZONE, "the name of an availability zone")),
@@ -316,7 +331,7 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("snapshot_schedule", "snapshot-schedule", _calendar),
     ("has_default_schedule", "snapshot-schedule", lambda value: not str(value).strip()),
     ("snapshot_retention", "snapshot-retention", _whole(1, 1000)),
-    ("recovery_window_s", "recovery-window", _window),
+    ("recovery_window_s", "recovery-window", _parsed(parse_window)),
     ("has_drill", "restore-drill", _yes_or_no),
     ("archive_age_s", "archive-age", _whole(0, 3600)),
     ("memory_limit_bytes", "memory-limit", _size_or_none(MEMORY_LIMIT_MIN)),
@@ -341,6 +356,8 @@ def load_settings(options: Mapping[str, Option]) -> tuple[Settings, tuple[Proble
         else:
             values |= {} if value is None else {field: value}
     settings = Settings(**values)
+    if settings.has_insecure_http and not settings.legacy_port:
+        settings = replace(settings, legacy_port=INSECURE_HTTP_PORT)
     wrong = {problem.option for problem in problems}
     problems += [one for one in _check_together(settings) if one.option not in wrong]
     return settings, tuple(problems)
@@ -393,7 +410,15 @@ def _check_together(settings: Settings) -> Iterator[Problem]:
     if settings.client_port == settings.peer_port:
         yield Problem("management_port", f"{settings.peer_port} is the client port too")
     if settings.legacy_port in ports:
-        yield Problem("legacy-port", f"{settings.legacy_port} is in use by another option")
+        yield Problem(
+            settings.legacy_option, f"{settings.legacy_port} is in use by another option"
+        )
+    if settings.has_insecure_http and settings.legacy_port != INSECURE_HTTP_PORT:
+        reason = f"it means port {INSECURE_HTTP_PORT}, but legacy-port is {settings.legacy_port}"
+        yield Problem("bind_with_insecure_http", f"{reason}: reset one of them")
+    missing = [name for name in NEEDED_BY_ETCD if name not in settings.cipher_suites]
+    if settings.engine == "etcd" and settings.cipher_suites and missing:
+        yield Problem("tls_cipher_suites", f"add {','.join(missing)}, which the engine etcd needs")
     retention = settings.compaction_retention
     if settings.compaction_mode == "revision" and not retention.isdigit():
         reason = f"{retention} is no number of revisions, as the mode wants"

@@ -86,7 +86,7 @@ def find_clash(memory: UnitState, settings: Settings) -> tuple[Problem, ...]:
     reason = (
         f"members use {port} until now: set management_port first, and this once they have moved"
     )
-    options = (("port", settings.client_port), ("legacy-port", settings.legacy_port))
+    options = (("port", settings.client_port), (settings.legacy_option, settings.legacy_port))
     return tuple(Problem(option, reason) for option, wanted in options if wanted == port)
 
 

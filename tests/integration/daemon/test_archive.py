@@ -299,6 +299,14 @@ def test_a_snapshot_does_not_pass_for_the_end_of_an_archive_that_has_stopped(
 
 
 @pytest.mark.long
+def test_a_packed_snapshot_reaches_the_end(archived: Archived, tmp_path: Path) -> None:
+    snapshot = archived.snapshot
+    packed = shutil.make_archive(str(tmp_path / "packed"), "gztar", snapshot.parent, snapshot.name)
+    said = control("archive", str(archived.changes), "--verify", packed)
+    assert f"reaches the end, {archived.last}" in said
+
+
+@pytest.mark.long
 def test_a_snapshot_that_a_restore_refuses_does_not_reach_the_end(
     archived: Archived, tmp_path: Path
 ) -> None:

@@ -21,6 +21,7 @@ RIGHT = {
     "auto-compaction-mode": ("periodic", "revision"),
     "network-profile": ("lan", "wan", "measured"),
     "leader-zone": ("north", "south"),
+    "tls_cipher_suites": ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",),
     "quota": ("4G", "auto"),
     "snapshot-schedule": ("daily",),
     "recovery-window": ("30d",),

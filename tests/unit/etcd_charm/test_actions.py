@@ -75,6 +75,7 @@ def test_snapshot_says_where_it_is_and_how_to_fetch_it(bench):
         "sha256": "ab" * 32,
         "size": "68K",
         "size-bytes": "69000",
+        "version": "3.4.36",
     }
     assert results["copy"]["cmd"].strip() == f"juju scp etcd/0:{path} ."
 

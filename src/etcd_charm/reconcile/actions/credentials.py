@@ -43,6 +43,7 @@ from etcd_charm.workload.certificates import AUTHORITY_DAYS, LEAF_DAYS, KeyPair,
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 ARCHIVE = "etcd_client_credentials.tar.gz"
+CHARMHUB_FOLDER = "etcd_credentials"
 OPERATOR = "operator"
 """Common name of the certificates that the action hands out."""
 UNLIMITED = "the role {role} limits nothing while the option {option} is false: every client may do anything"
@@ -108,7 +109,19 @@ class RotateParams(Params):
     force: bool = False
 
 
+def package_credentials(context: ActionContext, event: ops.ActionEvent) -> None:
+    """Also write the archive that scripts for Charmhub's charm expect."""
+    files = {f"{CHARMHUB_FOLDER}/{name}": data for name, data in _issue(context, event).items()}
+    path = HOME / f"{CHARMHUB_FOLDER}.tar.gz"
+    context.workload.host.write_private(path, lambda target: _pack(target, files))
+
+
 def issue_client_certificate(context: ActionContext, event: ops.ActionEvent) -> None:
+    _issue(context, event)
+
+
+def _issue(context: ActionContext, event: ops.ActionEvent) -> dict[str, bytes]:
+    """Issue a certificate, write its archive, and return the files in it."""
     juju, facts = context.observe()
     wanted = juju.describe_wanted()
     # Nobody reads a leaver's databag, so nobody could revoke what it issues.
@@ -160,6 +173,7 @@ def issue_client_certificate(context: ActionContext, event: ops.ActionEvent) -> 
         event.set_results({"warning": UNLIMITED.format(role=role, option=option)})
     if context.charm.unit.is_leader():
         context.reconcile()  # the user is recorded now: later, all units would run again
+    return files
 
 
 def _check_name(name: str, granted: Collection[str]) -> None:

@@ -40,7 +40,7 @@ ALARM_BACK_S = 25
 
 @dataclass
 class CompactParams(Params):
-    revision: int = number_field(0, 1, REVISION_MAX)
+    revision: int = number_field(0, 1, REVISION_MAX, takes_text=True)
     physical: bool = False
 
 
@@ -189,4 +189,6 @@ def pack_debug_bundle(context: ActionContext, event: ops.ActionEvent) -> None:
     stamp = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime())
     name = f"etcd-debug-{facts.unit.replace('/', '-')}-{stamp}.tar.gz"
     context.workload.host.pack_debug(HOME / name, texts)
-    event.set_results({"path": str(HOME / name), "copy": say_copy(facts.unit, HOME / name)})
+    copy = say_copy(facts.unit, HOME / name)
+    event.set_results({"path": str(HOME / name), "copy": copy})
+    event.set_results({"command": copy["cmd"], "message": f"the archive is on {facts.unit}"})

@@ -4,6 +4,7 @@ Juju checks only the schema in `actions.yaml`. The fields here also reject what 
 such as an unset shell variable, or a name that `juju run` has read as a number.
 """
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 from pathlib import Path
@@ -55,10 +56,17 @@ def path_field(default: Path | None = None) -> Any:
     return _declare(default, _parse_path)
 
 
-def number_field(default: int, low: int, high: int) -> Any:
-    """Declare an integer with inclusive bounds. The default need not be within them."""
+def number_field(default: int, low: int, high: int, *, takes_text: bool = False) -> Any:
+    """Declare an integer with inclusive bounds. The default need not be within them.
+
+    With ``takes_text`` it may be a string of digits, or an empty string for the default.
+    """
 
     def parse(name: str, value: object) -> int:
+        if takes_text and value == "":
+            return default
+        if takes_text and isinstance(value, str) and re.fullmatch(r"[0-9]{1,100}", value):
+            value = int(value)
         if isinstance(value, bool) or not isinstance(value, int | float) or value != int(value):
             raise ActionRefused(f"{name} is a whole number, not {value!r}")
         if not low <= value <= high:

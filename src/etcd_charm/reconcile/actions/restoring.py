@@ -36,6 +36,7 @@ from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
+from etcd_charm.workload.backups.snapshots import hash_stream
 from etcd_charm.workload.engines.interface import (
     RestoreOptions,
     RestoreReport,
@@ -181,7 +182,10 @@ def _say_restored(
         }
     }
     if done.backup is not None:
-        results["backup"] = {"path": str(done.backup)}
+        backup = results["backup"] = {"path": str(done.backup)}
+        # The restore has succeeded, even if this file cannot be read.
+        with suppress(OSError), context.workload.snapshots.open_snapshot(done.backup) as stream:
+            backup["sha256sum"] = hash_stream(stream)
     if len(juju.units) > 1:
         results["message"] = "the other members stop and join again: see juju status"
     event.set_results(results)

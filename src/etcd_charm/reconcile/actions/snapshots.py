@@ -68,13 +68,19 @@ class TargetParams(Params):
     target: Path = path_field(SNAPSHOT_FOLDER)
 
 
+@dataclass
+class SnapshotParams(TargetParams):
+    keys_version: str = "v3"
+    """Ignored: a snapshot holds the keys of both APIs."""
+
+
 def take_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     juju, facts = context.observe()
     source = choose_source(facts)
     if not source and (not facts.engine.is_running or facts.member is None):
         raise ActionRefused("this unit has no running member, and the others have no quorum")
     demand_filled(facts)
-    target = event.load_params(TargetParams).target
+    target = event.load_params(SnapshotParams).target
     _update_archiver(context, juju, facts)
     now_s = time.time()
     second = choose_second(facts.unit, facts.units_known, int(now_s))
@@ -87,6 +93,7 @@ def take_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
         "sha256": written.sha256,
         "size": format_size(written.size_bytes),
         "size-bytes": str(written.size_bytes),
+        "version": (facts.view.version if facts.view else "") or "unknown",
     }
     try:
         if repository := Past(context.charm, context.workload, event.log).open():

@@ -61,7 +61,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "list-certificates": Action(credentials.list_certificates, Needs.NOTHING),
     "list-snapshots": Action(snapshots.list_snapshots, Needs.NOTHING),
     "members": Action(members.list_members, Needs.NOTHING),
-    "package-client-credentials": Action(credentials.issue_client_certificate),
+    "package-client-credentials": Action(credentials.package_credentials),
     "pause": Action(members.pause),
     "pre-refresh-check": Action(refresh.check_before_refresh),
     "promote": Action(members.promote_standby),

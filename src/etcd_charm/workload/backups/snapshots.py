@@ -16,7 +16,7 @@ import tempfile
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
@@ -171,14 +171,14 @@ def pack_snapshot(
             snapshot_files.pack(SnapshotContent(database, keys), packed)
 
     write_for_login_user(path, write)
-    return SnapshotFile(path, _hash_file(path), path.stat().st_size)
-
-
-def _hash_file(path: Path) -> str:
-    digest = hashlib.sha256()
     with path.open("rb") as stream:
-        for chunk in iter(lambda: stream.read(1 << 20), b""):
-            digest.update(chunk)
+        return SnapshotFile(path, hash_stream(stream), path.stat().st_size)
+
+
+def hash_stream(stream: IO[bytes]) -> str:
+    digest = hashlib.sha256()
+    while chunk := stream.read(1 << 20):
+        digest.update(chunk)
     return digest.hexdigest()
 
 

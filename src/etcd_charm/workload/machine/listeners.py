@@ -36,7 +36,7 @@ def find_taken(
     wanted = {
         "port": (settings.client_port, clients),
         "management_port": (settings.peer_port, peers),
-        "legacy-port": (settings.legacy_port, {LOOPBACK}),
+        settings.legacy_option: (settings.legacy_port, {LOOPBACK}),
         "metrics-port": (settings.metrics_ports[0], {LOOPBACK}),
     }
     return tuple(
