@@ -3,7 +3,7 @@
 from dataclasses import fields, replace
 from typing import Any
 
-from etcd_charm.cluster.facts import Facts, UnitName
+from etcd_charm.cluster.facts import AppRecord, Facts, OwnRecord, UnitName
 from etcd_charm.cluster.settings import Settings
 
 GROUPS = ("record", "shown", "clients", "backups")
@@ -17,6 +17,8 @@ NEW_UNIT = Facts(
     trust_awaited=(),
     peers=(),
     leavers=(),
+    record=AppRecord(),
+    shown=OwnRecord(),
 )
 
 

@@ -17,6 +17,7 @@ from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.interfaces.client_messages import Refusal
 from etcd_charm.cluster.settings import Problem, Settings
+from etcd_charm.cluster.urls import host_of
 from etcd_charm.cluster.usage import Usage
 from etcdwire.data_classes import frozen
 
@@ -38,11 +39,6 @@ def name_member(unit: UnitName) -> str:
 def number_of(unit: UnitName) -> int:
     """Return the number of a unit, so that `etcd/10` sorts after `etcd/2`."""
     return int(unit.rpartition("/")[2])
-
-
-def host_of(url: str) -> str:
-    """Return a URL without its port: `https://10.0.0.1`."""
-    return url.rpartition(":")[0]
 
 
 @frozen
@@ -551,8 +547,8 @@ class ClientFacts:
 
 
 @frozen
-class Facts:
-    """Everything that one hook of one unit knows when it decides."""
+class ModelFacts:
+    """What decisions take from the Juju model unchanged."""
 
     unit: UnitName
     settings: Settings
@@ -567,8 +563,14 @@ class Facts:
     peers: tuple[PeerUnit, ...]
     leavers: tuple[PeerUnit, ...]
     """Units on their way out that left the peer relation, but whose databag is still readable."""
-    record: AppRecord = AppRecord()
-    shown: OwnRecord = OwnRecord()
+    record: AppRecord
+    shown: OwnRecord
+
+
+@frozen
+class Facts(ModelFacts):
+    """Everything that one hook of one unit knows when it decides."""
+
     clients: ClientFacts = field(default_factory=ClientFacts)
     backups: BackupFacts = field(default_factory=BackupFacts)
     clock_error: Condition | None = None

@@ -13,9 +13,8 @@ import ops
 from etcd_charm.cluster.backups.jobs import choose_schedule
 from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.facts import (
-    AppRecord,
     ClientGrant,
-    OwnRecord,
+    ModelFacts,
     PeerUnit,
     UnitName,
     UserSpec,
@@ -79,20 +78,9 @@ STORAGE = "data"
 
 
 @frozen
-class JujuFacts:
-    """What Juju says in this hook. `Facts` describes the fields that it shares."""
+class JujuFacts(ModelFacts):
+    """What Juju says in this hook. `Facts` takes each field or property that it has a field for."""
 
-    unit: UnitName
-    settings: Settings
-    problems: tuple[Problem, ...]
-    is_leader: bool
-    zone: str
-    has_peer_relation: bool
-    record: AppRecord
-    shown: OwnRecord
-    peers: tuple[PeerUnit, ...]
-    leavers: tuple[PeerUnit, ...]
-    trust_awaited: tuple[UnitName, ...]
     provider_problem: str
     """Why the TLS provider's answer is not usable, or that there is none yet."""
     units: Mapping[UnitName, str]

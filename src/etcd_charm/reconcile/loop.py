@@ -10,7 +10,7 @@ import logging
 import secrets
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 
 import ops
 
@@ -479,26 +479,12 @@ class Reconciler:
             applications_address=juju.addresses.applications,
             public_address=public if public in engine.server_names else "",
         )
+        shared = (one.name for one in fields(Facts) if hasattr(JujuFacts, one.name))
         facts = Facts(
-            unit=juju.unit,
-            settings=juju.settings,
-            problems=juju.problems,
-            is_leader=juju.is_leader,
-            zone=juju.zone,
-            has_peer_relation=juju.has_peer_relation,
-            trust_awaited=juju.trust_awaited,
-            peers=juju.peers,
-            leavers=juju.leavers,
-            record=juju.record,
-            shown=juju.shown,
+            **{name: getattr(juju, name) for name in shared},
             clients=clients,
-            clock_error=juju.clock_error,
             provider_note=status.describe_provider(juju.provider_problem, engine),
-            is_dying=juju.is_dying,
-            units_alive=juju.units_alive,
             units_known=frozenset(juju.units),
-            peer_url=juju.peer_url,
-            client_url=juju.client_url,
             has_authorities=juju.authorities is not None,
             is_to_follow=juju.followed is not None,
             engine=engine,

@@ -9,7 +9,8 @@ change without a quorum, a removal after which the started voters would be no ma
 from dataclasses import dataclass, field
 
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, MemberId, MemberView, host_of
+from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, MemberId, MemberView
+from etcd_charm.cluster.urls import host_of
 
 CLOSED_PORT = 7001
 """A firewall between the machines lets no connection through to it."""

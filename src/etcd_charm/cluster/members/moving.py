@@ -7,7 +7,8 @@ first member that moves shows nothing of it either.
 Each unit therefore tries where the others are about to move to, and shows what it has reached.
 """
 
-from etcd_charm.cluster.facts import Facts, MemberView, host_of, name_member
+from etcd_charm.cluster.facts import Facts, MemberView, name_member
+from etcd_charm.cluster.urls import host_of
 
 
 def list_moves(facts: Facts) -> frozenset[str]:
