@@ -227,9 +227,7 @@ def _make(machine: Machine, wanted: Wanted, making: Making) -> Iterator[Snapshot
 
 def _seal_copy(paths: Paths, database: Path) -> None:
     """Check a copy of etcd's database file, and give it the hash that both engines demand."""
-    python = (
-        install_own_build(paths) / "bin/python"
-    )  # the member's engine may be older, or be etcd
+    python = install_own_build(paths) / "bin/python"  # the member may run another engine
     command = [str(python), "-I", "-m", "raftkv.snapshot", "seal", str(database)]
     try:
         host.run_program(command, timeout_s=extend_limit(host.PROGRAM_TIMEOUT_S, database))
