@@ -31,8 +31,8 @@ _COPY: Final = "db"
 """The name of the database in etcd's data directory, and in the archives of Charmhub's charm."""
 _ALIGN_BYTES: Final = 512
 COPY_WARNING: Final = (
-    "the archive holds a copy of etcd's database file, which has no hash and no v2 keys. Its structure "
-    "is intact, but a damaged value would go unnoticed: check the data that matters"
+    "the archive holds a copy of etcd's database file, which has no hash. Its structure is intact, "
+    "but a damaged value would go unnoticed: check the data that matters"
 )
 
 
