@@ -213,9 +213,8 @@ class Machine:
         self.kv, self.feed, self.scrub = other.kv, None, _NO_SCRUB
         self.tree.dissolve()
         self.tree = other.tree
-        other.hub = WatchHub(
-            other.kv.rows.get
-        )  # its own refers to it, and so keeps all: see ADR 17
+        # Its hub refers back to it, and that cycle would keep it alive: see ADR 17.
+        other.hub = WatchHub(other.kv.rows.get)
         is_other_history = has_broken_off(self.standby, other.standby)
         if is_other_history:
             self.stranded = self.stranded or []
