@@ -8,6 +8,7 @@ import pytest
 
 from etcd_charm.cluster.members.guard import ELECTION_S
 from etcd_charm.cluster.steps import RestartMember
+from etcd_charm.reconcile.actions import members
 from etcd_charm.reconcile.relations import bags
 from tests.kit.sweeps import CHARM_SEED
 from tests.simulation.charm.cluster_model import CLOSED_PORT
@@ -98,7 +99,14 @@ def test_a_pause_that_is_cut_short_and_another_one_leave_a_quorum(
 ) -> None:
     with begin_story(3, tmp_path, WholeModel, units=3) as model:
         _, first, second = model.agents.values()
-        model.cut_action(first, "pause", {}, before)
+        if before == "pause":  # the member has stopped, and the unit has yet to record why
+            with mock.patch.object(
+                members, "_remember_pause", side_effect=KeyboardInterrupt
+            ) as cut:
+                model.cut_action(first, "pause", {})
+            assert cut.called
+        else:
+            model.cut_action(first, "pause", {}, before)
         run_action(model, "pause", {}, second)
         pass_hours(model)
         assert sum(unit.is_running for unit in model.staying) >= 2, describe(model)
