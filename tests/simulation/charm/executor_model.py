@@ -71,8 +71,9 @@ class FakeApi:
     def remove_member(self, urls: Sequence[str], member_id: MemberId) -> None:
         self._reach(urls).remove(member_id)
 
-    def read_revision(self, url: str) -> int:
-        return self._reach([url]).revision
+    def read_revision(self, urls: str | Sequence[str]) -> int:
+        """`Upkeep` names one member, and `Admin` several."""
+        return self._reach([urls] if isinstance(urls, str) else urls).revision
 
     def hash_data(self, url: str, revision: int) -> Fingerprint:
         (machine,) = (one for one in self._model.machines if one.actor.client_url == url)

@@ -1,28 +1,36 @@
-"""A year without an operator: clients write, certificates expire, and one thing fails at a time."""
+"""A year without an operator: backups run, certificates expire, and one thing fails at a time."""
 
 import datetime as dt
 import itertools
+import json
 from contextlib import ExitStack
 from types import SimpleNamespace
 from unittest import mock
 
 import pytest
 
+from etcd_charm.cluster.backups.drills import WEEK_S
+from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.members.repair import DAY_S
 from etcd_charm.reconcile.relations import credentials
 from etcd_charm.workload import executor
+from etcdwire.changes.segments import parse_name
+from kvbackup.repository.layout import read_second
 from tests.simulation.charm.authority import to_time
+from tests.simulation.charm.backed_up_model import BackedUpModel
 from tests.simulation.charm.executor_model import ExecutorModel
 from tests.simulation.charm.failures import DAMAGE, Failure
 from tests.simulation.charm.handshakes import find_refusal, read_end_s
 from tests.simulation.charm.stories import judge
 from tests.simulation.charm.whole_model import Agent, Fault, describe
 
+RETAINED = 7
+"""The default of `snapshot-retention`."""
 YEAR_DAYS = 380
 """Beyond the end of the first certificates."""
 
 
-class UnattendedModel(ExecutorModel):
+class UnattendedModel(BackedUpModel):
     """Certificates follow the model's clock, and a status that asks for the operator is a fault."""
 
     def patch(self) -> ExitStack:
@@ -50,6 +58,18 @@ class UnattendedModel(ExecutorModel):
                 chain, key = (leaf.with_suffix(end).read_text() for end in (".crt", ".key"))
                 assert not find_refusal(chain, key, trusted.read_text(), self.now_s), leaf
 
+    def check_backups(self) -> None:
+        """A recent drill has passed, and the bucket holds the retained snapshots and no more."""
+        drill = json.loads(self.app_bag["restore-drill"])
+        assert drill["outcome"]["result"] == "passed", drill
+        assert self.now_s - drill["taken_s"] <= WEEK_S + DAY_S
+        taken_s = [read_second(name) for name in self.bucket.objects if name.endswith(".tar.gz")]
+        assert self.now_s - max(taken_s) <= DAY_S
+        if self.jobs[Job.SCHEDULED_SNAPSHOT] > RETAINED:
+            assert len(taken_s) == RETAINED
+            spans = (parse_name(name.rpartition("/")[2]) for name in self.bucket.objects)
+            assert min(span.first for span in spans if span) > 2, "expired changes are deleted"
+
 
 def cut_all_power(model: UnattendedModel, _: Agent) -> None:
     model.is_powering_up = True  # the first machine truly has no quorum
@@ -72,7 +92,8 @@ def upgrade(model: UnattendedModel, _: Agent) -> None:
 
 
 FAILURES: dict[str, Failure] = {
-    **DAMAGE,
+    # "wrong value" needs an operator's action. Without one, the scrub reports it as "diverged".
+    **{name: failure for name, failure in DAMAGE.items() if name != "wrong value"},
     "one reboot": ExecutorModel.reboot_one,
     "new Juju leader": lambda model, agent: model._lead(agent.actor.name),
     "power cut": cut_all_power,
@@ -108,5 +129,7 @@ def test_a_year_needs_no_operator_and_loses_nothing(tmp_path, seed, units, days_
             assert model.is_healthy(), describe(model)
             assert model.next_write > writes
             judge(model)
+            model.check_backups()
         assert model.now_s > first_end_s
+        assert model.jobs[Job.SCHEDULED_SNAPSHOT] >= YEAR_DAYS // days_between
         assert len(model.clusters) == 1
