@@ -19,7 +19,7 @@ Grammar: one command per line, ``#`` begins a comment.
 ``drop A>B``                         forget what is queued on a link
 ``isolate N`` / ``rejoin N``         cut N off: what it sends or is sent is lost
 ``hold N`` / ``release N``           N's disk stops answering / answers all
-``sync N``                           what N wrote is on its disk
+``sync N [count]``                   what N wrote is on its disk, or only its first writes
 ``flush N``                          the backend of N holds, durably, all that is applied
 ``keep N``                           N's files keep trimmed entries as long as they are needed
 ``snapshot A>B [lost]``              end a wanted transfer of the state
@@ -228,8 +228,8 @@ class ScriptedCluster:
         member.is_held = False
         self._sync(member)
 
-    def do_sync(self, number: str) -> None:
-        self._sync(self.members[int(number)])
+    def do_sync(self, number: str, count: str = "") -> None:
+        self._sync(self.members[int(number)], int(count) if count else None)
 
     def do_flush(self, number: str) -> None:
         member = self.members[int(number)]
@@ -388,13 +388,13 @@ class ScriptedCluster:
         self.lines.append(f"    {member.member_id} installs the state at {index}")
         self._step(member.member_id, SnapshotInstalled(Index(index), Term(term), state))
 
-    def _sync(self, member: ScriptedMember) -> None:
+    def _sync(self, member: ScriptedMember, count: int | None = None) -> None:
         if member.is_held or not member.writes or member.replica is None:
             return
-        for write in member.writes:
+        for write in member.writes[:count]:
             member.log.write(write)
-        sequence = member.writes[-1].sequence
-        member.writes.clear()
+        sequence = member.writes[:count][-1].sequence
+        del member.writes[:count]
         self._step(member.member_id, Persisted(sequence))
 
     def _print_outcomes(self, number: int, effects: Effects) -> None:

@@ -18,7 +18,7 @@ _HERE = Path(__file__).parent
 SCRIPTS = sorted([*_HERE.glob("raft/*.txt"), *_HERE.glob("confchange/*.txt")])
 
 
-def _replay(text: str) -> str:
+def replay(text: str) -> str:
     cluster = ScriptedCluster()
     blocks: list[str] = []
     for block in text.strip().split("\n\n"):
@@ -33,7 +33,7 @@ def _replay(text: str) -> str:
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda p: f"{p.parent.name}/{p.stem}")
 def test_script(path: Path) -> None:
     text = path.read_text()
-    replayed = _replay(text)
+    replayed = replay(text)
     if os.environ.get("REGENERATE"):
         path.write_text(replayed)
     else:

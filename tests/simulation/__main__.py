@@ -27,7 +27,6 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
     parser.add_argument("--seed", type=int, default=1, help="the first one")
     parser.add_argument("--mutant", choices=MUTANTS, help="plant this bug; stop at the first find")
-    parser.add_argument("--as-recorded", action="store_true", help="to replay a recorded seed")
     parser.add_argument("--list-mutants", action="store_true")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--quiet", action="store_true", help="progress instead of a line per seed")
@@ -40,14 +39,14 @@ def main() -> int:
     failures: list[Failure] = []
     simulated_s = 0.0
     shown = began
-    run = partial(run_seed, mutant=arguments.mutant, is_recorded=arguments.as_recorded)
+    run = partial(run_seed, mutant=arguments.mutant)
     for count, outcome in enumerate(_run_all(seeds, run, arguments.jobs), 1):
         if arguments.quiet and time.monotonic() - shown >= PROGRESS_S:
             shown = time.monotonic()
             print(f"{count} of {len(seeds)} seeds", flush=True)
         if isinstance(outcome, Failure):
             failures.append(outcome)
-            _print_failure(outcome, arguments.mutant, " --as-recorded" * arguments.as_recorded)
+            _print_failure(outcome, arguments.mutant)
             if arguments.mutant:
                 break
         else:
@@ -88,11 +87,11 @@ def _print_report(report: SeedReport) -> None:
     )
 
 
-def _print_failure(failure: Failure, mutant: str | None, flags: str) -> None:
+def _print_failure(failure: Failure, mutant: str | None) -> None:
     print("\n".join(failure.timeline))
     print(f"seed {failure.seed:6}  trace {failure.trace_hash}  FAILED: {failure.reason}")
     planted = f" --mutant {mutant}" if mutant else ""
-    print(f"again: ./run simulate --seeds 1 --seed {failure.seed}{planted}{flags}", flush=True)
+    print(f"again: ./run simulate --seeds 1 --seed {failure.seed}{planted}", flush=True)
 
 
 def _conclude_mutant(mutant: str, failures: list[Failure], first_seed: int) -> None:

@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.kit.sweeps import SWEEP
+from tests.scripts.test_raft_scripts import replay
 from tests.simulation.clusters.cluster import FAULTS_MIN, OPERATIONS_MIN, SeedReport
-from tests.simulation.clusters.mutants import MUTANTS
+from tests.simulation.clusters.mutants import MUTANTS, planted
 from tests.simulation.clusters.run_seed import Failure, run_seed
 
 SEEDS = 10 * SWEEP
@@ -26,46 +27,45 @@ _REGRESSIONS = [
     if line and not line.startswith("#")
 ]
 FOUND_BY = {
-    "ack-before-fsync": 9,
+    "ack-before-fsync": 1,
+    "age-counted-in-ticks": 2,
     "apply-out-of-order": 1,
     "cache-believed-after-a-failed-sync": 20,
     "commit-beyond-match": 3,
     "comparisons-read-locally": 1,
     "duplicates-applied": 3,
-    "expiry-ends-a-later-lease": 27,
+    "expiry-ends-a-later-lease": 63,
     "failed-sync-retried": 5,
-    "leader-counts-unsynced": 166,
-    "learner-counted-as-voter": 24,
-    "lease-revoked-by-a-deposed-leader": 18,
+    "follower-read-before-own-commit": 99,
+    "lease-revoked-by-a-deposed-leader": 2,
     "level-raised-over-older-members": 1,
     "new-leader-gives-leases-no-time": 1,
-    "new-voter-dropped-while-it-fetches": 238,
-    "old-term-committed-by-count": 181,
     "read-before-own-commit": 3,
-    "read-joins-old-round": 84,
+    "read-confirmed-by-any-follower": 140,
     "read-waits-for-a-removed-voter": 8,
-    "read-without-quorum": 24,
+    "read-without-quorum": 1,
     "removed-voter-counted": 13,
-    "sessions-not-in-snapshot": 3,
-    "snapshot-forgets-configuration": 3,
-    "term-not-persisted": 5,
-    "torn-writes": 13,
+    "sessions-not-in-snapshot": 1,
+    "snapshot-forgets-configuration": 2,
+    "term-not-persisted": 3,
+    "torn-writes": 93,
     "truncate-on-stale-append": 7,
-    "two-changes-at-once": 17,
-    "vote-not-persisted": 15,
+    "vote-not-persisted": 10,
     "vote-without-log-check": 3,
 }
-"""A seed that finds each planted bug ``as_recorded``. If it no longer does, one of the first
-``SEARCHED`` must.
-"""
-FOUND_TODAY_BY = {
-    "age-counted-in-ticks": 2,
-    "follower-read-before-own-commit": 99,
-    "read-confirmed-by-any-follower": 140,
+"""A seed that finds each planted bug. If it no longer does, one of the first ``SEARCHED`` must."""
+SCRIPTED = {
+    "leader-counts-unsynced": "raft/leader_counts_only_its_synced_entries",
+    "learner-counted-as-voter": "confchange/learner_does_not_count",
+    "new-voter-dropped-while-it-fetches": "confchange/new_voter_is_kept_while_it_fetches",
+    "old-term-committed-by-count": "raft/old_term_commits_only_with_a_new_entry",
+    "read-joins-old-round": "raft/late_read_waits_for_the_next_round",
+    "two-changes-at-once": "confchange/one_change_at_a_time",
+    "vote-request-before-fsync": "raft/candidate_asks_for_votes_after_its_disk",
 }
-"""The same for bugs in code that ``as_recorded`` turns off."""
+"""Planted bugs that few seeds find, each with the golden script that it breaks."""
 SEARCHED = 300
-TOO_RARE = {"checkpoint-under-way-ignored", "vote-request-before-fsync"}
+TOO_RARE = {"checkpoint-under-way-ignored"}
 """See docs/explanation/simulation.md."""
 
 
@@ -86,16 +86,22 @@ def test_seeds(first: int) -> None:
 
 
 @pytest.mark.parametrize("seed", _REGRESSIONS)
-@pytest.mark.parametrize("is_recorded", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_regression(seed: int, *, is_recorded: bool) -> None:
-    _check(run_seed(seed, is_recorded=is_recorded))
+def test_regression(seed: int) -> None:
+    _check(run_seed(seed))
 
 
-@pytest.mark.parametrize("mutant", sorted(FOUND_BY | FOUND_TODAY_BY))
+@pytest.mark.parametrize("mutant", SCRIPTED)
+def test_planted_bug_breaks_its_script(mutant: str) -> None:
+    script = (_ROOT / f"tests/scripts/{SCRIPTED[mutant]}.txt").read_text()
+    assert replay(script) == script
+    with planted(mutant):
+        assert replay(script) != script
+
+
+@pytest.mark.parametrize("mutant", sorted(FOUND_BY))
 def test_planted_bug_is_found(mutant: str) -> None:
-    known = (FOUND_BY | FOUND_TODAY_BY)[mutant]
-    for attempt, seed in enumerate((known, *range(1, SEARCHED + 1))):
-        outcome = run_seed(seed, mutant, is_recorded=attempt == 0 and mutant in FOUND_BY)
+    for seed in (FOUND_BY[mutant], *range(1, SEARCHED + 1)):
+        outcome = run_seed(seed, mutant)
         if isinstance(outcome, Failure):
             assert "DID NOT REPEAT" not in outcome.reason
             assert outcome.timeline
@@ -104,7 +110,7 @@ def test_planted_bug_is_found(mutant: str) -> None:
 
 
 def test_every_planted_bug_is_listed() -> None:
-    assert {*FOUND_BY, *FOUND_TODAY_BY, *TOO_RARE} == set(MUTANTS)
+    assert {*FOUND_BY, *SCRIPTED, *TOO_RARE} == set(MUTANTS)
 
 
 def test_a_seed_gives_the_same_trace_under_any_hash_seed() -> None:

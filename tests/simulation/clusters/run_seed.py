@@ -8,7 +8,6 @@ from dataclasses import dataclass
 
 from raftkv.raft.errors import InvariantViolated
 from tests.kit.shrunken_limits import shrunken_limits
-from tests.simulation.clusters.as_recorded import as_recorded
 from tests.simulation.clusters.cluster import Cluster, SeedReport
 from tests.simulation.clusters.mutants import DISK_MUTANTS, planted
 from tests.simulation.clusters.world import Violation, World
@@ -26,13 +25,8 @@ class Failure:
     trace_hash: str
 
 
-def run_seed(
-    seed: int, mutant: str | None = None, *, is_recorded: bool = False
-) -> SeedReport | Failure:
+def run_seed(seed: int, mutant: str | None = None) -> SeedReport | Failure:
     """Run a seed; when it fails, run it again with the timeline on."""
-    if is_recorded:
-        with as_recorded():
-            return run_seed(seed, mutant)
     try:
         return _run(World(seed), mutant)
     except (Violation, InvariantViolated, AssertionError) as first:
@@ -46,7 +40,7 @@ def run_seed(
 
 def _run(world: World, mutant: str | None) -> SeedReport:
     forgets = DISK_MUTANTS.get(mutant or "", frozenset())
-    chance = random.Random(f"chosen limits {world.seed}")  # none of regressions.txt draws any
+    chance = random.Random(f"chosen limits {world.seed}")
     limits = shrunken_limits(chance) if chance.random() < 0.25 else contextlib.nullcontext()
     with planted(mutant), limits:
         return Cluster(world, disk_forgets=forgets).run()

@@ -75,3 +75,11 @@ def test_nothing_is_promised_while_a_checkpoint_is_under_way() -> None:
         ((lease_id, left_s),) = decode_checkpoint(command)[1]
         lessor.checkpoint(lease_id, left_s)
     assert leases.answer(keep_alive) == ([LeaseAnswer(1000, 1000)], [])
+
+
+def test_restarted_member_does_not_reuse_question_numbers() -> None:
+    """A reply to a question from before the restart may still arrive."""
+    rows = ((LeaseAsks.TIME_TO_LIVE, 7),)
+    lives = [Leases(Lessor, election_ms=1000, incarnation=number) for number in (1, 2)]
+    numbers = [leases.remember(0, rows, ["waiter"]) for leases in lives for _ in range(3)]
+    assert len(set(numbers)) == len(numbers)
