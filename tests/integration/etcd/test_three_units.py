@@ -5,6 +5,7 @@ From the refresh on, members have a worker process, as they do on more than two 
 """
 
 import json
+import os
 import random
 
 import jubilant
@@ -53,7 +54,8 @@ def release():
 @pytest.fixture(scope="module")
 def keys(juju, release, tmp_path_factory):
     juju.model_config({"localjuju-lease-seconds": 5})
-    juju.deploy(release or ETCD, "etcd", num_units=3, storage={"data": "loop,1G"})
+    pool = os.environ.get("JUJU_STORAGE_POOL", "loop")
+    juju.deploy(release or ETCD, "etcd", num_units=3, storage={"data": f"{pool},1G"})
     for unit in wait_settled(juju, 3).apps["etcd"].units:
         juju.exec(THREE_CORES, unit=unit)
     return Keys(juju, tmp_path_factory.mktemp("credentials"))

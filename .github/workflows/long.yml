@@ -1,0 +1,35 @@
+name: Long tests
+
+on:
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: echo "parts=$(./run test-long --list | jq -Rc 'split(" ")')" >>"$GITHUB_OUTPUT"
+
+  part:
+    needs: list
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.list.outputs.parts) }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # tests unpack earlier releases
+      - run: sudo ./run test-long ${{ matrix.part }}
+      - if: failure()
+        run: cat .cache/long/*.log
