@@ -29,6 +29,8 @@ SPEED = (
 
 PARTS = {
     "speed": SPEED,
+    "compatibility-charm": ("compatibility/test_actions",),
+    "compatibility": ("compatibility/*",),
     "charm-life": _charm("three_units life consumers authorities lone_members turns"),
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
@@ -58,6 +60,7 @@ PARTS = {
 
 LONG_ONLY = (
     *SPEED,
+    "compatibility/*",
     *_charm("cluster_view networks"),
     "integration/clients/test_http_clients",
     "integration/localjuju/plain/test_killed_agent",
