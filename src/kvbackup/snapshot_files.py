@@ -173,7 +173,8 @@ def _choose(entries: list[_Entry]) -> tuple[_Entry, _Entry | None]:
     """Return the database, and the file with the v2 keys if there is one."""
     v2 = next((entry for entry in entries if entry.path.name == V2_KEYS), None)
     others = [entry for entry in entries if entry is not v2]
-    chosen = [entry for entry in others if entry.path.name.endswith(".db")] or others
+    named = [one for one in others if one.path.name == _COPY or one.path.name.endswith(".db")]
+    chosen = named or others
     if len(chosen) != 1:
         names = ", ".join(str(entry.path) for entry in chosen[:5]) or "nothing"
         raise BackupError(f"the snapshot must hold one database and holds {names}")
@@ -196,7 +197,7 @@ def _leave_out_data(source: Path, entries: list[_Entry]) -> list[_Entry]:
         raise BackupError(
             f"{source} is an archive of a data directory, not a snapshot: see the manual's page "
             "'Undo a restore', or 'Restore a backup of the Charmhub charm' if it was taken with "
-            "keys-version=v2"
+            "keys-version=v2. For the v3 keys of a stopped etcd, pack only member/snap/db"
         )
     return rest
 

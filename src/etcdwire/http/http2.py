@@ -36,7 +36,7 @@ _pack_header, _unpack_header = f.FRAME_HEADER.pack, f.FRAME_HEADER.unpack_from
 
 
 class Handler(Protocol):
-    """What a host does with requests."""
+    """Serves requests; in a member, ``raftkv.server.protocols.http2_calls.Http2Calls``."""
 
     def classify(self, head: Head) -> None:
         """Fill ``route`` and ``delivery`` of a head seen for the first time."""

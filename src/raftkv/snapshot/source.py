@@ -55,7 +55,8 @@ def check_hash(path: Path) -> None:
         expected = file.read(HASH_BYTES)
     if not expected:
         raise DamagedDatabaseError(
-            f"{path}: snapshot missing hash: a copied database has none, skip the check for it"
+            f"{path}: snapshot missing hash: it may be truncated. If it is a copy of etcd's "
+            "member/snap/db, pack it first: tar czf snapshot.tar.gz db"
         )
     if expected != digest.digest():
         raise DamagedDatabaseError(f"{path}: the hash does not match: the file is damaged")

@@ -15,6 +15,7 @@ import pytest
 from minio.commonconfig import ENABLED
 from minio.versioningconfig import VersioningConfig
 
+from kvbackup.repository.layout import Kind
 from kvbackup.repository.repository import Repository, list_snapshots
 from kvbackup.repository.retention import Retention
 from kvbackup.storage import s3
@@ -106,8 +107,8 @@ def test_the_oldest_go_and_no_others(server: BucketServer, tmp_path: Path) -> No
     for day in range(1, 5):
         path = tmp_path / f"etcd-snapshot-2026-02-0{day}-00.00.00.tar.gz"
         path.write_bytes(b"data")
-        put_file(store, path, "test-etcd/scheduled", KEY if day % 2 else "")
-        put_file(store, path, "test-etcd2/scheduled")
+        put_file(store, path, "test-etcd", KEY if day % 2 else "", kind=Kind.SCHEDULED)
+        put_file(store, path, "test-etcd2", kind=Kind.SCHEDULED)
     # The fourth is from a clock that was ahead.
     keep_newest(store, "test-etcd/scheduled/etcd-snapshot-2026-02-03-00.00.00.tar.gz.enc", 2)
     days = [Path(entry.name).name[19:24] for entry in list_snapshots(store, "test-etcd/scheduled")]
@@ -126,7 +127,7 @@ def test_what_is_deleted_in_a_bucket_with_versions_stays_as_a_former_version(
     paths = [tmp_path / f"etcd-snapshot-2026-02-0{day}-00.00.00.tar.gz" for day in (1, 2)]
     for path in paths:
         path.write_bytes(b"data")
-    old, new = (put_file(store, path, "app/scheduled") for path in paths)
+    old, new = (put_file(store, path, "app", kind=Kind.SCHEDULED) for path in paths)
     segment = "app/changes/1/segment"
     store.write(segment, b"changes")
     store.delete([segment])
@@ -200,7 +201,7 @@ def test_small_objects_are_listed_read_moved_and_removed(
         store.write(name, name.encode() * 100)
     snapshot = tmp_path / "etcd-snapshot-1.tar.gz"
     snapshot.write_bytes(b"data")
-    snapshot_id = put_file(store, snapshot, "app/scheduled", place="1/5/7")
+    snapshot_id = put_file(store, snapshot, "app", place="1/5/7", kind=Kind.SCHEDULED)
     assert store.read_metadata(snapshot_id)["place"] == "1/5/7"
     assert [entry.name for entry in list_snapshots(store, "app")] == [snapshot_id]
     assert list_names(store, "app/changes") == [
@@ -224,7 +225,7 @@ def test_a_folder_that_was_made_by_hand_is_no_obstacle(
     store = open_s3(replace(make_bucket(server), path=tmp_path.name))
     path = tmp_path / "etcd-snapshot-2026-02-01-00.00.00.tar.gz"
     path.write_bytes(b"data")
-    snapshot_id = put_file(store, path, "app/scheduled")
+    snapshot_id = put_file(store, path, "app", kind=Kind.SCHEDULED)
     with store._connect() as client:
         client.put_object(make_bucket(server).name, f"{tmp_path.name}/{made}", io.BytesIO(), 0)
     keep_newest(store, snapshot_id, 1)

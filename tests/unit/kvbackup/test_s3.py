@@ -39,9 +39,9 @@ def open_s3(bucket, proxy=""):
     return s3.S3Storage(bucket, TERMS, proxy=proxy)
 
 
-def put_file(store, path, folder, key="", place=""):
+def put_file(store, path, folder, key="", place="", kind=Kind.MANUAL):
     with path.open("rb") as stream:
-        return Repository(store, folder, key).add_snapshot(path.name, stream, Kind.MANUAL, place)
+        return Repository(store, folder, key).add_snapshot(path.name, stream, kind, place)
 
 
 def get_file(store, snapshot_id, target, key=""):

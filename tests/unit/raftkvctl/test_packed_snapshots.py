@@ -102,6 +102,14 @@ def test_a_zip_file_among_the_values_is_not_unpacked(file, tmp_path):
     assert unpack(file, tmp_path).database == file
 
 
+def test_a_copy_beside_another_database_is_refused(file, tmp_path):
+    with tarfile.open("both.tar", "w") as archive:
+        archive.add(file, "db")
+        archive.add(file, "old.db")
+    with pytest.raises(BackupError, match=r"must hold one database and holds db, old\.db"):
+        unpack(tmp_path / "both.tar", tmp_path)
+
+
 def test_a_packed_copy_of_the_database_is_accepted_with_a_warning(file, capsys):
     file.write_bytes(as_tar(file.read_bytes()[:-32], "./db"))
     assert run(["snapshot", "verify", str(file)]) == 0

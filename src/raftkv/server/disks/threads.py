@@ -170,7 +170,7 @@ class LogThread(_Worker):
         self.persisted = writes[-1].sequence
 
     def submit(self, writes: Sequence[Persist]) -> None:
-        """Write these, in order."""
+        """Queue writes for ``work``. After their sync, ``MemberStore._on_disk`` tells the driver."""
         self._queue.extend(writes)
         self.wake()
 
@@ -337,7 +337,7 @@ class FlushThread(_Worker):
         return len(self._queue)
 
     def submit(self, batch: FlushBatch) -> None:
-        """Write these rows."""
+        """Queue rows for ``work``, which writes them on the thread."""
         self._submitted_bytes += batch.count_bytes()
         batch.submitted_bytes = self._submitted_bytes
         self._queue.append(batch)
