@@ -40,6 +40,7 @@ PARTS = {
     "charm-sweep-paused": _charm("sweep_paused"),
     "charm-etcd": _charm("engine_* cluster_view"),
     "manual-recovery": ("integration/etcd/manual/test_pages_of_recovery",),
+    "manual-charmhub": ("integration/etcd/manual/test_pages_of_charmhub",),
     "manual": ("integration/etcd/manual/*",),
     "charm-options": ("integration/etcd/*",),
     "localjuju": ("integration/localjuju/*",),
