@@ -466,6 +466,8 @@ def test_the_plain_folder_of_a_release_restores_and_continues(release, tmp_path_
         operator.run("snapshot", "save", "old.db", **release)
         for variables in (release, {}, release):
             with operator.start("archive", "changes", "--age=1s", **variables) as process:
+                if not variables:  # the operator has a key, which a plain folder does not use
+                    assert "is not encrypted" in process.stderr.readline()
                 assert "Archiving changes" in process.stderr.readline()
                 with cluster.client() as client:
                     last = client.put("a", str(next(NUMBERS)))
