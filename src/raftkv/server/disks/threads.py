@@ -82,7 +82,7 @@ class _Worker(threading.Thread):
         """Work until stopped or until the disk fails."""
         try:
             while True:
-                os.eventfd_read(self._wake_fd)
+                os.read(self._wake_fd, 8)  # unlike os.eventfd_read, it survives a signal
                 self.work()
                 if self._is_stopping:
                     self.work()
