@@ -21,23 +21,23 @@ from raftkv.replica.state.machine import Machine
 class WriteWaiter:
     """Responds to a v3 write once it is applied."""
 
-    __slots__ = ("_call", "_headers")
+    __slots__ = ("_headers", "call")
 
     def __init__(self, headers: ResponseHeaders, call: Call) -> None:
         self._headers = headers
-        self._call = call
+        self.call = call
 
     def applied(self, result: object) -> None:
         if isinstance(result, tuple):
-            mark_applied(self._call)
-            self._call.ok(self._headers.encode(result[0]) + result[1])
+            mark_applied(self.call)
+            self.call.ok(self._headers.encode(result[0]) + result[1])
         elif isinstance(result, ApiError):
-            self._call.fail(result)
+            self.call.fail(result)
         else:
             raise TypeError(f"result {result!r} of a v3 write")
 
     def rejected(self, rejection: Rejected) -> None:
-        self._call.fail(error_of(rejection))
+        self.call.fail(error_of(rejection))
 
 
 @changeable

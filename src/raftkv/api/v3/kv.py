@@ -96,8 +96,12 @@ class KVService:
             user = call.identity
             commands.append(command)
             waiters.append(WriteWaiter(proposer.headers, call))
-        if commands:
-            proposer.propose_as(user, commands, waiters)
+        try:
+            if commands:
+                proposer.propose_as(user, commands, waiters)
+        except Exception as error:  # noqa: BLE001 - it fails these calls, not their connection
+            for waiter in waiters:
+                refuse(waiter.call, error)
 
     def _prepare_txn(
         self, call: Call, data: bytes, usual: UsualTxn | None

@@ -104,7 +104,7 @@ class _RevokeWaiter(WriteWaiter):
 
     def applied(self, result: object) -> None:
         if isinstance(result, Revoked):
-            note_deleted(self._call, result.keys)
+            note_deleted(self.call, result.keys)
         super().applied(result)
 
 

@@ -1,7 +1,7 @@
 """The KV service, tested without a member."""
 
 from etcdwire import messages as m
-from etcdwire.errors import EMPTY_KEY, FUTURE_REVISION
+from etcdwire.errors import EMPTY_KEY, FUTURE_REVISION, TIMEOUT
 from etcdwire.protobuf import decode, encode
 from tests.kit.kv_service import make_kv_service
 from tests.kit.one_member import Answer, new_machine
@@ -38,3 +38,12 @@ def test_only_linearizable_ranges_wait_and_share_one_read_round():
     (waiter,) = rounds
     waiter.ready()
     assert (future.error, linearizable.body) == (FUTURE_REVISION, serializable.body)
+
+
+def test_failed_proposal_fails_its_calls():
+    def fail(*_):
+        raise TIMEOUT.copy()
+
+    kv = make_kv_service(new_machine(), propose_all=fail)
+    calls = submit(kv.put, *map(m.PutRequest, (b"a", b"", b"b")))
+    assert [call.error for call in calls] == [TIMEOUT, EMPTY_KEY, TIMEOUT]
