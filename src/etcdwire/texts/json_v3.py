@@ -11,9 +11,10 @@ import base64
 import binascii
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, TypeVar
 
+from etcdwire.messages import KeyValue, RangeResponse
 from etcdwire.protobuf import ENUMS, REQUEST_FIELDS_MAX, TYPES, Field, Kind, Message
 
 M = TypeVar("M", bound=Message)
@@ -62,7 +63,26 @@ def to_json(message: Message) -> dict[str, Any]:
 
 def dumps(message: Message) -> bytes:
     """A message as compact JSON text."""
+    if isinstance(message, RangeResponse) and len(message.kvs) > 1:
+        outline = RangeResponse(message.header, [KeyValue()], message.more, message.count)
+        return dumps(outline).replace(b"[{}]", b"[%b]" % dump_key_values(message.kvs))
     return json.dumps(to_json(message), separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def dump_key_values(rows: Iterable[KeyValue]) -> bytes:
+    """``dumps`` of each, joined by commas. Base64 needs no escaping, which ``json`` would look for."""
+    objects = []
+    for row in rows:
+        fields = (
+            b',"key":"%b"' % base64.b64encode(row.key) if row.key else b"",
+            b',"create_revision":"%d"' % row.create_revision if row.create_revision else b"",
+            b',"mod_revision":"%d"' % row.mod_revision if row.mod_revision else b"",
+            b',"version":"%d"' % row.version if row.version else b"",
+            b',"value":"%b"' % base64.b64encode(row.value) if row.value else b"",
+            b',"lease":"%d"' % row.lease if row.lease else b"",
+        )
+        objects.append(b"{%b}" % b"".join(fields)[1:])
+    return b",".join(objects)
 
 
 def _value_out(field: Field, value: Any) -> Any:

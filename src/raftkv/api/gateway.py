@@ -21,6 +21,7 @@ from etcdwire.texts.json_v3 import (
     DocumentSplitter,
     DocumentTooLargeError,
     JsonError,
+    dump_key_values,
     dumps,
     loads,
     to_json,
@@ -301,17 +302,17 @@ class _JsonRange:
 
     def send(self, piece: bytes) -> None:
         """The header, some of the keys, or what follows them."""
-        fields = to_json(decode(m.RangeResponse, piece))
-        if "header" in fields:
-            self._reply.send(b'{"header":' + _compact(fields["header"]))
-        elif "kvs" in fields:
+        response = decode(m.RangeResponse, piece)
+        if response.header is not None:
+            self._reply.send(b'{"header":' + dumps(response.header))
+        elif response.kvs:
             self._reply.send(b"," if self._has_keys else b',"kvs":[')
-            self._reply.send(_compact(fields["kvs"])[1:-1])
+            self._reply.send(dump_key_values(response.kvs))
             self._has_keys = True
         else:
             self._end_keys()
             self._reply.send(b"".join(b',"%s":%s' % (name.encode(), _compact(value))
-                                      for name, value in fields.items()))  # fmt: skip
+                                      for name, value in to_json(response).items()))  # fmt: skip
 
     def finish(self) -> None:
         self._end_keys()
