@@ -263,23 +263,21 @@ class HeaderEncoder:
     Layout: 0x0A length { 08 cluster_id | 10 member_id | 18 revision | 20 raft_term }.
     """
 
-    __slots__ = ("_cached", "_ids", "_key")
+    __slots__ = ("_cached", "_ids", "_revision", "_term", "_term_field")
 
     def __init__(self, cluster_id: int, member_id: int) -> None:
         self._ids = b"\x08" + encode_varint(cluster_id) + b"\x10" + encode_varint(member_id)
-        self._key = (-1, -1)
-        self._cached = b""
+        self._revision = self._term = -1
+        self._cached = self._term_field = b""
 
     def encode(self, revision: int, raft_term: int) -> bytes:
         """The header at this revision and term."""
-        if self._key != (revision, raft_term):
-            body = b"".join(
-                (
-                    self._ids,
-                    b"\x18" + encode_varint(revision) if revision else b"",
-                    b"\x20" + encode_varint(raft_term) if raft_term else b"",
-                ),
-            )
-            self._cached = b"\x0a" + _SMALL[len(body)] + body
-            self._key = (revision, raft_term)
+        if raft_term != self._term:
+            self._term = raft_term
+            self._term_field = b"\x20" + encode_varint(raft_term) if raft_term else b""
+        elif revision == self._revision:
+            return self._cached
+        field = b"\x18" + encode_varint(revision) if revision else b""
+        body = self._ids + field + self._term_field
+        self._revision, self._cached = revision, b"\x0a" + _SMALL[len(body)] + body
         return self._cached

@@ -296,10 +296,13 @@ class Decoder:
         headers: list[Header] = []
         size = 0
         changed = False
-        at, end = 0, len(block)
+        at, end, entries = 0, len(block), self._entries
         while at < end:
             byte = block[at]
-            if byte & 0x80:
+            if 0xBD < byte < 0xFF and byte - 0xBD <= len(entries):  # most fields: index 62 to 126
+                header = entries[0xBD - byte]
+                at += 1
+            elif byte & 0x80:
                 index, at = (byte & 0x7F, at + 1) if byte < 0xFF else decode_integer(block, at, 7)
                 header = self._lookup(index)
             elif byte & 0xE0 == 0x20:

@@ -10,6 +10,7 @@ What it does not know: what a path means, gRPC status codes, time.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from etcdwire.http import frames as f
@@ -31,6 +32,7 @@ CONTROL_OUTPUT_BYTES_MAX: Final = 1 << 20
 """Unread answers to PING and SETTINGS beyond this: the peer floods and does not read."""
 
 _CONTINUE: Final = encode_headers(((b":status", b"100"),))
+_WHOLE, _STREAMED = Delivery.WHOLE, Delivery.STREAMED  # an enum's member is slow to look up
 _ENDS_ALL: Final = f.END_HEADERS | f.END_STREAM
 _pack_header, _unpack_header = f.FRAME_HEADER.pack, f.FRAME_HEADER.unpack_from
 
@@ -140,6 +142,8 @@ class ServerSession:
         self.header_list_bytes = f.SETTING_MAX
         """What the peer takes of headers, counted as HPACK counts entries."""
         self.draining = False
+        self.hold_ping: Callable[[bytes], bool] | None = None
+        """Gets each ping's payload, and returns True if the host will acknowledge it."""
         self.output: list[bytes] = [
             f.build_settings(
                 {
@@ -272,7 +276,7 @@ class ServerSession:
         stream = self.streams[stream_id] = Stream(head, self._initial_window)
         if flags & f.END_STREAM:
             stream.ended = True
-        if head.delivery is Delivery.STREAMED:
+        if head.delivery is _STREAMED:
             stream.delivered = True
             self._handler.on_open(stream_id, head)
         if stream.ended:
@@ -308,7 +312,7 @@ class ServerSession:
         head = stream.head
         if flags & f.END_STREAM:
             stream.ended = True
-        if head.delivery is Delivery.WHOLE:
+        if head.delivery is _WHOLE:
             if stream.delivered:
                 return  # too large, and not answered yet: the rest of it is no request
             if stream.ended and not stream.body:
@@ -378,7 +382,7 @@ class ServerSession:
                 raise f.ConnectionProtocolError(f.PROTOCOL_ERROR, "PING on a stream")
             if len(payload) != 8:
                 raise f.ConnectionProtocolError(f.FRAME_SIZE_ERROR, "PING")
-            if not flags & f.ACK:
+            if not flags & f.ACK and not (self.hold_ping and self.hold_ping(payload)):
                 self._control(f.build(f.PING, f.ACK, 0, payload))
         elif kind == f.RST_STREAM:
             self._on_rst(stream_id, payload)

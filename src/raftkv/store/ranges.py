@@ -41,7 +41,7 @@ def answer_range(
         LargeAnswerError: its rows exceed ``bytes_max``, or with that, it takes a long scan.
     """
     store.check_revision(request.revision)
-    if not request.range_end and (request.count_only or not is_filtered(request)):
+    if not request.range_end and (request.count_only or not has_revision_filters(request)):
         return _answer_one(store, request)
     if request.count_only:
         return encode_tail(_count(store, request.key, request, bytes_max))

@@ -67,6 +67,7 @@ from raftkv.store.v2.tree import TreeV2
 from raftkv.values import ClusterId, Index, Member, MemberId, Term
 from raftkv.watch.history_v2 import decode_row
 
+_ROWS: Final = Table.ROWS  # an enum's member is slow to look up
 _INCARNATION_DIGITS: Final = 20
 _FOUNDING_TERM: Final = bootstrap_hard_state(1).term
 """Of a restored store, and of its log, until the member is started."""
@@ -82,7 +83,7 @@ class StoreView:
         """Whether a row was not found. The store only asks for those that its index names."""
 
     def get_row(self, row_id: int) -> bytes | None:
-        row = self.view.get(Table.ROWS, row_id.to_bytes(8, "big"))
+        row = self.view.get(_ROWS, row_id.to_bytes(8, "big"))
         if row is None:
             self.has_missed = True
         return row

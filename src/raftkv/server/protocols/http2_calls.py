@@ -88,6 +88,9 @@ class Http2Calls:
         """Unary calls that were answered for their timeout; what they wanted may still come."""
         self.begun: dict[int, Outcome] = {}
         """Unary calls whose answer is being sent in pieces, and where they are counted."""
+        self._batch: list[tuple[UnaryCall, bytes, None]] = []
+        self._batch_head: Head | None = None
+        """What the calls in ``_batch`` share: their method and metadata, apart from the timeout."""
         self.messages_count = 0
         self.handled_count = 0
 
@@ -141,8 +144,10 @@ class Http2Calls:
         return self._whole_limit + grpc.PREFIX_BYTES
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:
-        """A whole request: unary gRPC or plain HTTP."""
-        method = head.route
+        """A whole request: plain HTTP, or a unary call, which ``end_read`` dispatches."""
+        method, shared = head.route, head.untimed or head
+        if self._batch and shared is not self._batch_head:
+            self.end_read()
         if not isinstance(method, Unary):
             self._on_plain(stream_id, head, body)
             return
@@ -160,7 +165,18 @@ class Http2Calls:
         if b"grpc-timeout" in headers:
             self._set_deadline(stream_id, head)
         call = UnaryCall(self, stream_id, dispatcher.count(method.path, size))
-        dispatcher.call(self.client, method, headers, [(call, message, None)])
+        self._batch.append((call, message, None))
+        self._batch_head = shared
+        if not method.takes_batch:
+            self.end_read()
+
+    def end_read(self) -> None:
+        """Dispatch the consecutive calls of one method as a batch."""
+        head = self._batch_head
+        if head is not None:
+            batch, self._batch, self._batch_head = self._batch, [], None
+            assert isinstance(head.route, Unary)
+            self.dispatcher.call(self.client, head.route, head.headers, batch)
 
     def _set_deadline(self, stream_id: int, head: Head) -> None:
         timeout_s = grpc.parse_timeout(head.headers[b"grpc-timeout"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from etcdwire.http import frames, http2
+from raftkv.server.protocols.bdp_pings import BdpPings
 from raftkv.server.sockets.connection import Connection
 
 
@@ -18,6 +19,9 @@ class RequestHandler(http2.Handler, Protocol):
 
     def begin(self, session: http2.ServerSession) -> None:
         """Answer into this session from now on."""
+
+    def end_read(self) -> None:
+        """All requests of one read have been delivered."""
 
     def close(self) -> None:
         """The connection is gone."""
@@ -33,6 +37,8 @@ class Http2Codec:
         self._connection = connection
         self._handler = handler
         self._session = http2.ServerSession(handler, connection.policy.streams_max)
+        self._pings = BdpPings(connection.loop, connection.touch)
+        self._session.hold_ping = self._pings.hold
         handler.begin(self._session)
         self._failed = False
 
@@ -44,14 +50,19 @@ class Http2Codec:
         except frames.ConnectionProtocolError as error:
             self._failed = True
             self._session.goaway(error.error_code, error.reason)
-        self._connection.touch()  # settings, pings and windows are answered by the session
+        self._handler.end_read()
+        if self._session.output or self._session.draining:  # the session answers control frames
+            self._connection.touch()
 
     def take_output(self) -> list[bytes]:
         """Bytes to be written now."""
-        return self._session.take_output()
+        output = self._session.take_output()
+        self._pings.add_ack(output)
+        return output
 
     def close(self) -> None:
         """The connection is gone."""
+        self._pings.reset()
         self._handler.close()
 
     def drain(self) -> None:

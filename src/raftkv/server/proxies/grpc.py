@@ -324,6 +324,9 @@ class ProxiedCalls:
             closer()
         self._closers.clear()
 
+    def end_read(self) -> None:
+        """Each call was forwarded as it came."""
+
     def drain(self) -> None:
         """Say goodbye; streams end, so that clients go elsewhere."""
         self.session.goaway(frames.NO_ERROR, "proxy is shutting down")

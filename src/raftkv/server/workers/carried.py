@@ -132,6 +132,7 @@ class CarriedCalls:
         if kind == f.CALL:
             session.streams[stream_id] = known = self._heads[slot]
             calls.on_request(stream_id, known.head, body)
+            calls.end_read()
         elif kind == f.DATA:
             if stream_id in session.streams:
                 calls.on_data(stream_id, body)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
 from etcdwire.errors import TIMEOUT, Code
 from etcdwire.http import grpc, http2
@@ -25,6 +25,7 @@ _KEY: Final = 0x0A
 _SERIALIZABLE: Final = b"\x38\x01"
 _LIMIT_OF_ONE: Final = b"\x18\x01"
 """Kubernetes sets it when it reads one key, where it changes nothing."""
+_OPTIONS: Final = _SERIALIZABLE, _LIMIT_OF_ONE, _LIMIT_OF_ONE + _SERIALIZABLE
 REPORT_INTERVAL_S: Final = 0.01
 """How often a client that is slow to take its answers is looked at."""
 
@@ -86,19 +87,20 @@ class Gathering:
         """Queue a call with those of its method; False if its response may need several steps."""
         txn = None
         if kind == f.RANGES:
-            if len(message) < 3 or message[0] != _KEY or not 0 < message[1] < 128:
+            size = len(message) - 2
+            if size < 1 or message[0] != _KEY or not 0 < message[1] < 128:
                 return False
-            if len(message) < 2 + message[1]:
-                return False
-            rest = message[2 + message[1] :].removeprefix(_LIMIT_OF_ONE)
-            if rest and rest != _SERIALIZABLE:
+            if size != message[1] and message[2 + message[1] :] not in _OPTIONS:
                 return False
         elif kind == f.TXNS:
             txn = read_usual_txn(message, self._settings.max_txn_ops)
             if txn is None:
                 return False
-        self._items.setdefault(kind, []).extend((connection, slot, request, message, txn))
-        self._link.touch()
+        items = self._items.get(kind)
+        if items is None:
+            items = self._items[kind] = []
+            self._link.touch()
+        items += (connection, slot, request, message, txn)
         return True
 
     def write(self) -> None:
@@ -144,6 +146,9 @@ class RelayedCalls:
         self._session.close()
         self._on_close(self._number)
 
+    def end_read(self) -> None:
+        """``Gathering`` sends the calls at the end of the turn."""
+
     def drain(self) -> None:
         """The member says goodbye."""
 
@@ -157,23 +162,22 @@ class RelayedCalls:
         """Find how its body is delivered."""
         if head.headers.get(b"content-type", b"").startswith(b"application/grpc"):
             is_streamed = head.path not in self._settings.unary_methods
-            head.route = 0 if grpc.MAX_AGE in head.headers else f.GATHERED.get(head.path, 0)
+            head.route = None if grpc.MAX_AGE in head.headers else f.GATHERED.get(head.path)
         else:
-            head.route = 0
             target = head.path.decode("latin-1").partition("?")[0]
             is_streamed = streams_body(head.method.decode("latin-1"), target)
         head.delivery = Delivery.STREAMED if is_streamed else Delivery.WHOLE
 
     def body_limit(self, head: Head) -> int:
         """JSON is longer than what is in it."""
-        if head.headers.get(b"content-type", b"").startswith(b"application/grpc"):
+        if head.route or head.headers.get(b"content-type", b"").startswith(b"application/grpc"):
             return self._settings.max_request_bytes + GRPC_OVERHEAD_BYTES + grpc.PREFIX_BYTES
         return find_body_limit(self._settings.max_request_bytes, head.path.decode("latin-1"))
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:
         """A whole request."""
-        kind = cast(int, head.route)
-        if kind and self._gather(kind, stream_id, head, body):
+        kind = head.route
+        if isinstance(kind, int) and self._gather(kind, stream_id, head, body):
             return
         slot, link = self._slot_of(head), self._link
         link.output += (f.pack(f.CALL, slot, self._number, stream_id, len(body)), body)

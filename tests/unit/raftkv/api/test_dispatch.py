@@ -307,3 +307,26 @@ def test_valid_messages_are_answered_before_a_malformed_one_ends_the_call(transp
     member.end.loop.run(0.1)
     assert code_of(stream) == code
     assert host.metrics.methods[KEEP_ALIVE.path].sent == 2
+
+
+def test_calls_of_one_read_share_a_batch_only_with_the_same_credentials():
+    member = Member()
+    token, session = member.enable_auth().encode(), member.end.session
+    propose, sizes, streams = member.host.propose_all, [], []
+
+    def count_and_propose(commands, waiters):
+        sizes.append(len(commands))
+        propose(commands, waiters)
+
+    member.host.propose_all = count_and_propose
+    calls = (token, b"e/1"), (token, b"other"), (token, b"e/2"), (b"bad", b"e/3"), (token, b"e/4")
+    for number, (credentials, key) in enumerate(calls):
+        metadata = (b"token", credentials), (b"grpc-timeout", b"%dS" % (9 + number))
+        headers = request_headers(b"http", b"x", PUT.path, metadata)
+        body = serialize(m.PutRequest(key), "grpc")
+        streams.append(session.streams[session.request(headers, body, end=True)])
+    member.end.connection.data_received(session.take_output())
+    member.end.loop.run(0.1)
+    codes = [code_of(stream) for stream in streams]
+    assert codes == [Code.OK, Code.PERMISSION_DENIED, Code.OK, Code.UNAUTHENTICATED, Code.OK]
+    assert sizes == [2, 1]
