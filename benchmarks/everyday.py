@@ -34,6 +34,7 @@ WORKLOADS = {
     "hashkv": "`HashKV`",
     "snapshot": "snapshot",
     "defragment": "defragmentation without writers",
+    "busy-defragment": "defragmentation beside a client that puts",
     "keep-alive": "renew a lease on a new stream, 64 at a time",
     "json-page": "one page of 500 as JSON",
     "json-get": "gets as JSON, 8 at a time",

@@ -56,6 +56,7 @@ var workloads = map[string]workload{
 	"hashkv":           {1, hash, nil},
 	"snapshot":         {1, snapshot, nil},
 	"defragment":       {1, defragment, nil},
+	"busy-defragment":  {1, defragment, put},
 	"keep-alive":       {64, keepAlive, nil},
 	"large-put":        {4, putLarge, nil},
 	"lease":            {8, grantAndRevoke, nil},
