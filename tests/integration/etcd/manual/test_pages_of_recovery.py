@@ -96,7 +96,10 @@ def test_replace_a_dead_machine(juju, shell, keys):
     page.run("add-unit")
     wait_healthy(juju, 3)
     page.run("health", shows=HEALTHY)
+    page.run("remove-dead-members-after")
     page.end()
+    wait_idle(juju)
+    juju.config("etcd", reset="remove-dead-members-after")
     assert keys.get("written") == "meanwhile"
 
 
