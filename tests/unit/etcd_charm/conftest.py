@@ -4,16 +4,18 @@ import dataclasses
 import inspect
 import itertools
 import marshal
+import os
 from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import yaml
 from cryptography.hazmat.primitives.asymmetric import rsa
-from ops import framework, testing
+from ops import CharmMeta, framework, testing
 from ops._private import yaml as ops_yaml
 from scenario import _runtime
 
@@ -54,6 +56,11 @@ def done_once(work: Callable[[Any], Any]) -> Callable[[Any], Any]:
 # Scenario writes them and ops reads them anew for every hook: most of a hook's time.
 _runtime.yaml = SimpleNamespace(safe_dump=done_once(partial(yaml.dump, Dumper=yaml.CSafeDumper)))
 ops_yaml.safe_load = done_once(ops_yaml.safe_load)
+CharmMeta.from_yaml = staticmethod(cache(CharmMeta.from_yaml))
+if os.access("/dev/shm", os.W_OK):
+    _runtime.tempfile = SimpleNamespace(
+        TemporaryDirectory=partial(TemporaryDirectory, dir="/dev/shm")
+    )
 # ops checks the signature of each of sixty observers for every hook: a third of the rest.
 _ANY_CALL = SimpleNamespace(bind=lambda _event: None)
 framework.inspect = SimpleNamespace(**{**vars(inspect), "signature": lambda *_, **__: _ANY_CALL})
