@@ -3,9 +3,10 @@
 import json
 import shutil
 import tarfile
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -478,6 +479,28 @@ def test_a_throw_away_member_touches_no_file_of_the_one_that_serves(
     with pytest.raises(NeedsOperator, match="it said nothing"):
         restoring.prove(machine.workload.machine, tmp_path / "tried", wanted)
     assert [key for key in json.loads(configs[0]) if "audit" in key] == []
+
+
+def test_a_large_snapshot_gets_the_time_to_be_hashed(machine, tmp_path, monkeypatch):
+    """Without its hash, a scheduled snapshot is kept but not compared with the cluster."""
+
+    def connect(_urls, *, timeout_s, **_):
+        def hash_kv():
+            if timeout_s < 120:
+                raise Unavailable("no answer")
+            return SimpleNamespace(hash=7, compact_revision=0)
+
+        status = SimpleNamespace(leader_id=1)
+        return nullcontext(SimpleNamespace(status=lambda: status, hash_kv=hash_kv))
+
+    monkeypatch.setattr(host, "run_beside", lambda *_: nullcontext(lambda: True))
+    monkeypatch.setattr(restoring, "Client", connect)
+    monkeypatch.setattr(restoring, "ask_revision", lambda _: 5)
+    data = tmp_path / "tried"
+    data.mkdir()
+    with (data / "store").open("wb") as file:
+        file.truncate(1 << 30)
+    assert restoring.prove(machine.workload.machine, data, machine.workload._wanted).hash == 7
 
 
 def test_the_machine_remembers_since_when_there_is_no_quorum(machine):

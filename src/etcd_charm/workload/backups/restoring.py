@@ -50,7 +50,7 @@ PROOF_WAIT_S = 120.0
 """A throw-away member of the largest quota reads its whole database first."""
 PROOF_PAUSE_S = 0.2
 PROOF_CALL_S = 30.0
-"""Hashing gigabytes takes a while."""
+"""For a request. The hash of all data gets more, according to its size."""
 NO_QUOTA = -1
 """What fits is for the serving member to say: an alarm of a throw-away one would stay in the data."""
 START_TRIES = 10
@@ -319,7 +319,7 @@ def _run_member(
     machine: Machine, data: Path, wanted: Wanted, access: Access | None
 ) -> Iterator[tuple[str, ClientTLS, Proof]]:
     """Give the URL of a throw-away member once it leads, how to reach it, and what it says."""
-    wait_s = extend_limit(PROOF_WAIT_S, data)
+    wait_s, hash_s = extend_limit(PROOF_WAIT_S, data), extend_limit(PROOF_CALL_S, data)
     client_port, peer_port = find_ports(2)
     with tempfile.TemporaryDirectory(prefix=PROOF) as directory:
         security = _make_security(machine.paths, wanted, Path(directory))
@@ -349,7 +349,7 @@ def _run_member(
         with host.run_beside(arguments, log, machine.engine.environment) as is_alive:
             deadline_s = time.monotonic() + wait_s
             while is_alive() and time.monotonic() < deadline_s:
-                proof = _ask(client_url, tls)
+                proof = _ask(client_url, tls, hash_s)
                 problem = _keep_access(machine, client_url, access) if proof else ""
                 if proof is not None and not problem:
                     yield client_url, tls, proof
@@ -422,13 +422,14 @@ def _make_security(paths: Paths, wanted: Wanted, folder: Path) -> dict[str, Any]
     }
 
 
-def _ask(url: str, tls: ClientTLS) -> Proof | None:
+def _ask(url: str, tls: ClientTLS, hash_s: float) -> Proof | None:
     """Return what a member that leads itself says; no revision if it wants to know who asks."""
     try:
         with Client([url], tls=tls, timeout_s=PROOF_CALL_S) as client:
             if not client.status().leader_id:
                 return None
             revision = ask_revision(client)
+        with Client([url], tls=tls, timeout_s=hash_s) as client:
             try:
                 answer = client.hash_kv()
             except KvClientError:
