@@ -4,13 +4,10 @@
 charm of the last release, which is otherwise packed from this repository's history.
 """
 
-import io
 import os
-import re
-import shlex
 import tarfile
 import zipfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -20,59 +17,13 @@ import pytest
 
 from etcdwire.release import VERSION
 from tests.integration.etcd.conftest import ETCD, open_model
-from tests.integration.etcd.programs import find_program
+from tests.integration.etcd.programs import find_program, make_charm, read_running_version
 from tests.integration.etcd.stories import WRITE_INTERVAL_S, Keys, list_endpoints
 from tests.kit.releases import LAST_RELEASE, LAST_VERSION, pack_release
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
-
-AS_MEMBER = "'etcd.conf.yml' in ' '.join(__import__('sys').argv)"
-RESTARTS = (
-    "(p := __import__('pathlib').Path(__import__('sys').argv[-1] + '.ran')).exists() or p.touch()"
-)
-PUT = ("raftkv/api/v3/kv.py", "put")
-DEFECTS = {
-    "sound": (*PUT, "pass"),
-    "raises": (*PUT, "raise KeyError"),
-    "fails": (*PUT, f"if {AS_MEMBER}: raise KeyError"),
-    "hangs": (*PUT, f"if {AS_MEMBER}: __import__('time').sleep(10**6)"),
-    "forgets": ("raftkv/__main__.py", "main", f"if {RESTARTS}: raise SystemExit('out of order')"),
-    "crashes": ("raftkv/__main__.py", "main", f"if {AS_MEMBER}: raise SystemExit('out of order')"),
-}
-"""A file, a function, and the line that it begins with. `raises` and `forgets` fail the pre-flight test."""
-
-
-def rewrite(archive: bytes, change: Callable[[str, bytes], bytes]) -> bytes:
-    result = io.BytesIO()
-    with zipfile.ZipFile(io.BytesIO(archive)) as source, zipfile.ZipFile(result, "w") as target:
-        for entry in source.infolist():
-            target.writestr(entry, change(entry.filename, source.read(entry)), compresslevel=1)
-    return result.getvalue()
-
-
-def make_charm(folder: Path, defect: str) -> Path:
-    """Return this charm with an engine that has a defect, and its name as the commit."""
-    file, function, line = DEFECTS[defect]
-
-    def change_engine(name: str, data: bytes) -> bytes:
-        if name == "etcdwire/release.py":
-            return re.sub(rb'COMMIT: Final = ".*"', f'COMMIT: Final = "{defect}"'.encode(), data)
-        if name == file:
-            head = rf"(?m)^def {function}\(.*:\n".encode()
-            data, count = re.subn(head, lambda found: found[0] + f"    {line}\n".encode(), data)
-            assert count == 1
-        return data
-
-    def change_charm(name: str, data: bytes) -> bytes:
-        if name.startswith("engine/raftkv-"):
-            return rewrite(data, change_engine)
-        return defect.encode() if name == "engine/digest" else data
-
-    charm = folder / f"{defect}.charm"
-    charm.write_bytes(rewrite(ETCD.read_bytes(), change_charm))
-    return charm
 
 
 def make_bundle(folder: Path, defect: str) -> Path:
@@ -119,13 +70,7 @@ class Story:
         print(self.juju.wait(is_reached, delay=3, successes=1).apps["etcd"].app_status.message)
 
     def read_running(self) -> list[str]:
-        """Return the version of each member's process, whatever the charm says."""
-        script = (
-            "pid=$(systemctl show -p MainPID --value raftkvd); "
-            "$(dirname $(cut -d '' -f1 /proc/$pid/cmdline))/raftkvd --version || true"
-        )
-        texts = (self.juju.ssh(unit, f"sudo sh -c {shlex.quote(script)}") for unit in self.units)
-        return ["".join(re.findall(r"Version: (\S+)", text)) for text in texts]
+        return [read_running_version(self.juju, unit) for unit in self.units]
 
     def wait_running(self, version: str) -> None:
         self.juju.wait(lambda _: set(self.read_running()) == {version}, delay=10, successes=1)
