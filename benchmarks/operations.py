@@ -1,7 +1,7 @@
 """``./run bench operations``: how long writes pause during each operation of the charm.
 
 pytest runs this file and prints the rows of ``benchmarks/results/operations.md``. It fails only for a lost write
-or a hook error. ``MEASURE_RESTORE_MIB=1024`` sets the size of the restore.
+or a hook error. The database is nearly empty here; ``full_database.py`` fills it.
 """
 
 import json
@@ -23,14 +23,11 @@ from tests.integration.etcd.stories import (
     Keys,
     is_healthy,
     leader_of,
-    list_endpoints,
     wait_healthy,
 )
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-RESTORE_MIB = int(os.environ.get("MEASURE_RESTORE_MIB", "100"))
-VALUE = b"x" * 100_000
 ENGINES = pytest.mark.parametrize("engine", ["raftkv", "etcd", "newest etcd"])
 
 
@@ -48,10 +45,18 @@ class HookTimes:
         return f"{statistics.median(self.seconds):.1f} s | {max(self.seconds):.1f} s"
 
 
-def read_hooks(since_s: float) -> HookTimes:
+def find_model_folder(juju: jubilant.Juju) -> Path:
+    """Return where the local model keeps its records and storage."""
+    (model,) = json.loads(
+        juju.cli("show-model", "--format=json", str(juju.model), include_model=False)
+    ).values()
+    return data_directory() / "models" / str(model["model-uuid"])
+
+
+def read_hooks(juju: jubilant.Juju, since_s: float) -> HookTimes:
     """Return the hooks of etcd's units that have ended since then, as the local model notes them."""
-    files = sorted(data_directory().glob("models/*/hooks.tsv"), key=lambda p: p.stat().st_mtime)
-    rows = [line.split("\t") for line in files[-1].read_text().splitlines()] if files else []
+    lines = (find_model_folder(juju) / "hooks.tsv").read_text().splitlines()
+    rows = [line.split("\t") for line in lines]
     mine = [row for row in rows if row[1].startswith("etcd/") and float(row[0]) >= since_s]
     return HookTimes(
         tuple(float(row[3]) for row in mine), sum(row[4] not in ("0", "137") for row in mine)
@@ -61,7 +66,16 @@ def read_hooks(since_s: float) -> HookTimes:
 class Bench:
     """A cluster of one engine, a writer, and the rows of the table."""
 
-    def __init__(self, juju: jubilant.Juju, folder: Path, engine: str, members: int = 1) -> None:
+    def __init__(
+        self,
+        juju: jubilant.Juju,
+        folder: Path,
+        engine: str,
+        members: int = 1,
+        *,
+        quota_gib: int = 4,
+        disk_gib: int = 0,
+    ) -> None:
         self.juju, self.folder, self.name = juju, folder, engine
         self.engine = engine.rpartition(" ")[2]
         """As the option names it."""
@@ -70,8 +84,11 @@ class Bench:
             self.etcd = find_program("etcd", "newest" in engine)
             resources = {"etcd": str(self.etcd), "etcdctl": str(self.etcd.with_name("etcdctl"))}
         juju.model_config({"localjuju-lease-seconds": 5})
-        config = {"engine": self.engine, "quota": "4G"}
-        juju.deploy(ETCD, "etcd", num_units=members, config=config, resources=resources)
+        config = {"engine": self.engine, "quota": f"{quota_gib}G"}
+        storage = {"data": f"loop,{disk_gib}G"} if disk_gib else None
+        juju.deploy(
+            ETCD, "etcd", num_units=members, config=config, resources=resources, storage=storage
+        )
         wait_healthy(juju, members)
         self.keys = Keys(juju, folder)
         self.rows: list[str] = []
@@ -96,6 +113,15 @@ class Bench:
         units = self.juju.status().apps["etcd"].units
         return {unit: self.juju.exec(look, unit=unit).stdout for unit in units}
 
+    def start_writer(self, endpoints: list[str]) -> ContinuousWriter:
+        """Start a writer without the last one's keys, which would hide a lost write."""
+        with Client(self.keys.endpoints, tls=self.keys.tls, timeout_s=30) as client:
+            client.delete_prefix(b"writer/")
+        writer = ContinuousWriter(endpoints, self.keys.tls, 0.01)
+        writer.start()
+        writer.wait_acknowledged(20, timeout_s=60)
+        return writer
+
     def measure(
         self,
         name: str,
@@ -105,14 +131,12 @@ class Bench:
         after: list[str] | None = None,
     ) -> None:
         """Do something under writes until it is done, and add a row."""
-        writer = ContinuousWriter(endpoints or self.endpoints(), self.keys.tls, 0.01)
-        writer.start()
-        writer.wait_acknowledged(20, timeout_s=60)
+        writer = self.start_writer(endpoints or self.endpoints())
         began_s, began_day_s = time.monotonic(), time.time()
         act()
         self.juju.wait(done, error=jubilant.any_error, successes=1)
         took_s = time.monotonic() - began_s
-        hooks = read_hooks(began_day_s)
+        hooks = read_hooks(self.juju, began_day_s)
         after = after or self.endpoints()
         writer.use_endpoints(after)
         writer.wait_acknowledged(20, timeout_s=60)
@@ -128,7 +152,7 @@ class Bench:
         assert hooks.failures_count == 0, name
 
     def say(self, name: str, numbers: str) -> None:
-        row = f"| {name} | {self.name} | {numbers} |"
+        row = f"| {name} | {self.name} | {numbers} | {os.getloadavg()[0]:.1f} |"
         self.rows.append(row)
         print(row, flush=True)
 
@@ -161,12 +185,6 @@ def test_operations_are_measured(tmp_path, engine):
         measure_versions(bench)
         measure_failures(bench)
         measure_rebuild(bench)
-
-
-@ENGINES
-def test_a_restore_is_measured(tmp_path, engine):
-    with open_model() as juju:
-        measure_restore(Bench(juju, tmp_path, engine, members=3), RESTORE_MIB)
 
 
 def measure_options(bench: Bench) -> None:
@@ -295,9 +313,7 @@ def measure_rebuild(bench: Bench) -> None:
     juju = bench.juju
     survivor, *others = sorted(juju.status().apps["etcd"].units)
     cluster = juju.run(survivor, "members").results["cluster-id"]
-    writer = ContinuousWriter(bench.endpoints(), bench.keys.tls, 0.01)
-    writer.start()
-    writer.wait_acknowledged(20, timeout_s=60)
+    writer = bench.start_writer(bench.endpoints())
     for unit in others:
         juju.cli("fault", "crash", unit)
     juju.wait(lambda status: status.apps["etcd"].units[survivor].leader)
@@ -310,7 +326,7 @@ def measure_rebuild(bench: Bench) -> None:
     pause_s = time.monotonic() - began_s
     juju.wait(bench.healthy(1), error=jubilant.any_error, successes=1)
     took_s = time.monotonic() - began_s
-    hooks = read_hooks(began_day_s)
+    hooks = read_hooks(juju, began_day_s)
     writer.stop()
     lost = writer.lost(bench.endpoints(), bench.keys.tls)
     bench.say(
@@ -319,56 +335,3 @@ def measure_rebuild(bench: Bench) -> None:
         f"{hooks.failures_count} | {hooks.format()}",
     )
     assert lost == []
-
-
-def fill(bench: Bench, size_mib: int) -> None:
-    """Write as much; on a busy machine a member may leave a write without an answer."""
-    number, failures = 0, 0
-    while number < size_mib * 10:
-        try:
-            with Client(bench.endpoints(), tls=bench.keys.tls, timeout_s=30) as client:
-                while number < size_mib * 10:
-                    client.put(b"fill/%06d" % number, VALUE)
-                    number += 1
-        except KvClientError:
-            failures += 1
-            assert failures < 20, f"after {number} values"
-
-
-def measure_restore(bench: Bench, size_mib: int) -> None:
-    """Fill, snapshot, and see how long nobody can write while three units go back to it."""
-    juju = bench.juju
-    fill(bench, size_mib)
-    leader = leader_of(juju.status())
-    path = juju.run(leader, "snapshot", wait=600).results["snapshot"]["path"]
-    writer = ContinuousWriter(bench.endpoints(), bench.keys.tls, 0.01)
-    writer.start()
-    writer.wait_acknowledged(20, timeout_s=60)
-    began_s, began_day_s = time.monotonic(), time.time()
-    order = {"path": path, "allow-revision-rollback": True, "skip-backup": True}
-    juju.run(leader, "restore", order, wait=900)
-    prepared_s = time.monotonic() - began_s
-    juju.wait(
-        lambda status: (
-            is_healthy(status, 3)
-            and not any(
-                "restor" in u.workload_status.message for u in status.apps["etcd"].units.values()
-            )
-        ),
-        timeout=900,
-        successes=3,
-    )
-    took_s = time.monotonic() - began_s
-    hooks = read_hooks(began_day_s)
-    writer.use_endpoints(list_endpoints(juju.status()))
-    writer.wait_acknowledged(20, timeout_s=60)
-    writer.stop()
-    bench.say(
-        f"restore of {size_mib} MiB on three units",
-        f"{took_s:.0f} s (checked and proved in {prepared_s:.0f} s) | "
-        f"{writer.longest_pause_s():.2f} s | {writer.failures_count} | by intent | "
-        f"{hooks.failures_count} | {hooks.format()}",
-    )
-    with Client(bench.endpoints(), tls=bench.keys.tls, timeout_s=30) as client:
-        assert client.get(b"fill/%06d" % (size_mib * 10 - 1)) == VALUE
-    assert hooks.failures_count == 0
