@@ -58,8 +58,6 @@ TIME_LIMIT = re.compile(
     re.IGNORECASE,
 )
 """How the charm, the engine and systemd log that they gave up, even if a later try succeeds."""
-WAKE = re.compile(r"systemd\[1\]: etcd-wake-\S+-at\d+\.service")
-"""A timer's request for a hook waits behind a long action. systemd renews it every five minutes."""
 
 Costs = dict[str, dict[int, Usage]]
 """By operation and number of keys."""
@@ -139,7 +137,7 @@ class FullCluster:
         journal = f"sudo journalctl --quiet --no-pager --since=@{since_s:.0f}"
         logs += [self.juju.ssh(unit, journal) for unit in self.juju.status().apps["etcd"].units]
         lines = "\n".join(logs).splitlines()
-        return [line for line in lines if TIME_LIMIT.search(line) and not WAKE.search(line)]
+        return [line for line in lines if TIME_LIMIT.search(line)]
 
     @contextmanager
     def measure(self, name: str) -> Iterator[set[int]]:
