@@ -39,7 +39,7 @@ def test_a_member_answers_by_itself_within_the_age(cluster: RelayedCluster) -> N
 
 
 def test_whoever_is_cut_off_answers_no_longer_than_that(cluster: RelayedCluster) -> None:
-    with cluster.client() as writer, Client(cluster.endpoints[2:], timeout_s=1) as far:
+    with cluster.client() as writer, Client(cluster.endpoints[2:]) as far:
         writer.put("k", "1")
         assert far.get("k", max_age_s=60) == b"1"
         began_s = time.monotonic()
