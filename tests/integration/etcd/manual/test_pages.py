@@ -145,6 +145,7 @@ def test_free_space(juju, shell, keys):
     page.run("quota=8G")
     wait_idle(juju)
     page.run("physical=true")
+    page.run("defrag")
     page.end()
 
 
