@@ -9,7 +9,8 @@ LARGE_BYTES = 2 << 20
 """Ranges that have more are answered in steps."""
 KEYS_PER_STEP = 1000
 BYTES_PER_STEP = 128 << 10
-"""Read in a third of a millisecond. A write of another client waits for a step at each of its stages."""
+"""Read in a third of a millisecond. A write of another client waits for a step at each of its stages.
+Smaller steps favour such writes, but make a list much slower."""
 KEYS_PER_PIECE = 250
 """Few enough to be written as JSON in some milliseconds."""
 PENDING_BYTES = 2 << 20

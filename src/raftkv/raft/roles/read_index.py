@@ -3,6 +3,7 @@
 A leader may answer a read at its commit index once it knows that it still led *after* the read
 arrived: a quorum answered a heartbeat sent since. Reads are gathered: while one round is out, all
 that arrive wait together for the next one, so a thousand reads cost as many heartbeats as one.
+A round goes to all followers: with a bare quorum, reads would stall when one of them fails.
 
 A follower asks only the member that it follows, and only after its reads arrived. So its request shows
 that it knew no later term by then, as a reply to a heartbeat would. If that follower and the leader are
