@@ -573,8 +573,11 @@ def cluster_for(name: str, directory: Path) -> Cluster:
 
 def samples_count(url: str) -> int:
     with Client([url], timeout_s=30) as client:
-        asked = SamplesRequest(0, (1 << 62))
-        return len(client.call(SAMPLES_PATH, asked, SamplesResponse).samples)
+        return count_samples(client)
+
+
+def count_samples(client: Client) -> int:
+    return len(client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse).samples)
 
 
 def is_about_host(problem: dict) -> bool:
@@ -598,9 +601,11 @@ def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) 
             for number in range(ROWS if name.startswith("reader") else 0):
                 client.put(f"row/{number:04}", bytes(ROW_BYTES))
             wait_for(lambda: samples_count(url) >= SAMPLES, 60, "what is usual is known")
-            former = samples_count(url)
+            # It connects now: a member without free descriptors refuses new clients.
+            observer = stack.enter_context(Client([url], timeout_s=30))
+            former = count_samples(observer)
             with inflict(cluster, 0, tmp_path):
-                while samples_count(url) < former + SAMPLES:
+                while count_samples(observer) < former + SAMPLES:
                     for _ in range(20):
                         with suppress(KvClientError):
                             client.put("k", bytes(10_000))
