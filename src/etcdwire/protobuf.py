@@ -379,7 +379,8 @@ def _read_text(name: str, raw: bytes) -> str:
         raise DecodeError(f"field {name}: invalid UTF-8") from None
 
 
-def _read_number(kind: Kind, value: int) -> int:
+def _read_number(kind: Kind, value: int) -> object:
+    """Return an int or a bool. If this said ``int``, compiled code would turn True into 1."""
     if kind is Kind.BOOL:
         return bool(value)
     if kind is Kind.UINT64:
@@ -406,8 +407,8 @@ def _decode_unusual(
         while at < stop:
             if budget is not None:
                 budget.spend()
-            value, at = decode_varint(data, at)
-            getattr(message, field.name).append(_read_number(field.kind, value))
+            number, at = decode_varint(data, at)
+            getattr(message, field.name).append(_read_number(field.kind, number))
         return at
     expected = 0 if field.kind in VARINT_KINDS else 2
     if wire != expected:

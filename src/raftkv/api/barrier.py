@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError
@@ -29,6 +30,11 @@ def is_unidentified(machine: Machine, call: Call) -> bool:
     return machine.is_guarded and machine.auth.enabled and call.identity is None
 
 
+def _begin_change(proceed: Callable[[], None], call: Call) -> None:
+    mark_applied(call)
+    proceed()
+
+
 class ReadBarrier:
     """Makes reads linearizable. All waiters of one turn share a read round."""
 
@@ -48,28 +54,22 @@ class ReadBarrier:
 
         The call is retried instead if its caller's permissions have changed, or if auth was enabled.
         """
+        self.wait(partial(self._respond, call, respond), call.fail)
 
-        def proceed() -> None:
-            identity = call.identity
-            is_outdated = identity is not None and identity.is_outdated(self._machine.auth)
-            if is_outdated or is_unidentified(self._machine, call):
-                call.fail(AUTH_OLD_REVISION)
-                return
-            try:
-                respond(call)
-            except (ApiError, DecodeError) as error:
-                call.fail(to_api_error(error))
-
-        self.wait(proceed, call.fail)
+    def _respond(self, call: Call, respond: Callable[[Call], None]) -> None:
+        identity = call.identity
+        is_outdated = identity is not None and identity.is_outdated(self._machine.auth)
+        if is_outdated or is_unidentified(self._machine, call):
+            call.fail(AUTH_OLD_REVISION)
+            return
+        try:
+            respond(call)
+        except (ApiError, DecodeError) as error:
+            call.fail(to_api_error(error))
 
     def confirm_rights(self, call: Call, proceed: Callable[[], None]) -> None:
         """Proceed only with current permissions, for a change that the state machine does not authorize."""
-
-        def begin(call: Call) -> None:
-            mark_applied(call)
-            proceed()
-
-        self.read(call, begin)
+        self.read(call, partial(_begin_change, proceed))
 
     def has_confirmed_history(self) -> bool:
         """Whether this member's revisions are known to be its cluster's. Starts a round if one is due.

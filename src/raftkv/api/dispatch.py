@@ -19,7 +19,7 @@ from weakref import WeakSet
 from etcdwire.data_classes import changeable, frozen
 from etcdwire.errors import NO_LEADER, STOPPED, ApiError, Code
 from etcdwire.protobuf import DecodeError
-from raftkv.api.access import Authorizer, GuardedCall, Level, caller_of
+from raftkv.api.access import Authorizer, Caller, GuardedCall, Level, caller_of
 from raftkv.api.audit.calls import Auditor
 from raftkv.api.audit.lines import NO_SENDER, Sender
 from raftkv.api.barrier import ReadBarrier, find_stale_refusal
@@ -119,16 +119,17 @@ class Dispatcher:
                 _refuse(call, error)
 
     def _handle_after_barrier(self, method: Unary, call: Call, message: bytes) -> None:
-        def handle(call: Call) -> None:
-            if method.barrier is Barrier.KEYS and (refusal := find_stale_refusal(self.machine)):
-                call.fail(refusal)
-            else:
-                method.handler(self.services[method.service], call, message)
-
+        handle = partial(self._handle_if_current, method, message)
         if method.level is Level.OPEN:
             self.barrier.wait(partial(handle, call), call.fail)
         else:
             self.barrier.read(call, handle)
+
+    def _handle_if_current(self, method: Unary, message: bytes, call: Call) -> None:
+        if method.barrier is Barrier.KEYS and (refusal := find_stale_refusal(self.machine)):
+            call.fail(refusal)
+        else:
+            method.handler(self.services[method.service], call, message)
 
     def open(
         self, client: Client, method: Streamed, metadata: Metadata, stream: OutStream
@@ -151,16 +152,19 @@ class Dispatcher:
             stream.finish(to_api_error(error))
             return None
         requests = _Requests(handler, stream)
-        handle, level = requests.handle, method.level
-
-        def authorize(level: Level, message: bytes) -> None:
-            self.authorizer.admit(caller, level, partial(handle, message), stream.finish)
-
-        receive: Callable[[bytes], None] = handle if level is None else partial(authorize, level)
+        receive: Callable[[bytes], None] = requests.handle
+        if method.level is not None:
+            receive = partial(self._authorize, caller, method.level, requests)
         if self.auditor.sink is not None:
             sender = self._find_sender(client, metadata)
             receive = self.auditor.wrap_stream(receive, method.path, sender)
         return OpenCall(receive, requests.refuse, requests.half_close, handler.close)
+
+    def _authorize(
+        self, caller: Caller, level: Level, requests: _Requests, message: bytes
+    ) -> None:
+        handle = partial(requests.handle, message)
+        self.authorizer.admit(caller, level, handle, requests.stream.finish)
 
     def end_streams_needing_leader(self) -> None:
         for stream in list(self._streams_needing_leader):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from etcdwire import errors
@@ -179,12 +180,12 @@ class KVService:
         if call.identity is not None and not call.identity.rights.has_all_keys:
             raise errors.PERMISSION_DENIED.copy()
         self.proposer.check_write(_OTHER)
+        if request.physical:
+            call = InterceptedCall(call, partial(self._respond_when_compacted, call))
+        self.proposer.propose(call, encode_compact(request.revision))
 
-        def respond_later(body: bytes) -> None:
-            self.backend.when_compacted(lambda: call.ok(body))
-
-        waiting = InterceptedCall(call, respond_later) if request.physical else call
-        self.proposer.propose(waiting, encode_compact(request.revision))
+    def _respond_when_compacted(self, call: Call, body: bytes) -> None:
+        self.backend.when_compacted(partial(call.ok, body))
 
 
 def _prepare_put(call: Call, data: bytes, _: object) -> tuple[bytes, Write]:

@@ -33,6 +33,10 @@ def may_read_locally(operations: list[RequestOp]) -> bool:
     return all(o.request_range is not None and o.request_range.serializable for o in operations)
 
 
+def _join_txn(header: bytes, reads: DecidedReads, answers: list[bytes]) -> bytes:
+    return header + reads.join(answers)
+
+
 @changeable
 class RangeReader:
     """Reads from the store for calls that are validated and authorized."""
@@ -97,25 +101,32 @@ class RangeReader:
 
     def read_txn(self, call: Call, request: TxnRequest, operations: list[RequestOp]) -> None:
         """Serve a read-only transaction, which does not go through the log."""
-        client, is_serializable = self.turns.client, may_read_locally(operations)
-
-        def take_turn(waiting: LongCall) -> None:
-            if waiting.is_open:
-                self._respond_txn(client, request, waiting.end())
-
-        def respond(call: Call) -> None:
-            ranges = [one.request_range for one in operations if one.request_range is not None]
-            if not is_serializable and (refusal := find_read_refusal(self.machine.standby)):
-                call.fail(refusal)
-            elif self._count_keys(ranges) > limits.SHORT_KEYS:
-                self.turns.add(client, partial(take_turn, LongCall(call)))
-            else:
-                self._respond_txn(client, request, call)
-
-        if is_serializable:
-            respond(call)
+        client = self.turns.client
+        if may_read_locally(operations):
+            self._schedule_txn(client, request, operations, call)
         else:
-            self.barrier.read(call, respond)
+            self.barrier.read(call, partial(self._resume_txn, client, request, operations))
+
+    def _resume_txn(
+        self, client: int, request: TxnRequest, operations: list[RequestOp], call: Call
+    ) -> None:
+        if refusal := find_read_refusal(self.machine.standby):
+            call.fail(refusal)
+        else:
+            self._schedule_txn(client, request, operations, call)
+
+    def _schedule_txn(
+        self, client: int, request: TxnRequest, operations: list[RequestOp], call: Call
+    ) -> None:
+        ranges = [one.request_range for one in operations if one.request_range is not None]
+        if self._count_keys(ranges) > limits.SHORT_KEYS:
+            self.turns.add(client, partial(self._take_txn_turn, client, request, LongCall(call)))
+        else:
+            self._respond_txn(client, request, call)
+
+    def _take_txn_turn(self, client: int, request: TxnRequest, call: LongCall) -> None:
+        if call.is_open:
+            self._respond_txn(client, request, call.end())
 
     def _count_keys(self, ranges: list[RangeRequest]) -> int:
         """Return an upper bound, without the reads of single keys."""
@@ -133,11 +144,7 @@ class RangeReader:
         except RequestError as error:
             call.fail(error)
             return
-        header = self.headers.encode(reads.revision)
-
-        def join(answers: list[bytes]) -> bytes:
-            return header + reads.join(answers)
-
+        join = partial(_join_txn, self.headers.encode(reads.revision), reads)
         if self._count_keys(reads.ranges) > limits.LARGE_KEYS:
             TxnRanges(self.large, client, call, reads.ranges, join).step()
         else:

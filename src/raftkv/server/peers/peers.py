@@ -226,13 +226,12 @@ class Peers:
 
     def _ask_about_removal(self) -> None:
         """Only a new connection is refused. A voter of an earlier version does not wait for its sync."""
+        self._owner.loop.call_later(self._owner.config.election_ms / 1000, self._reconnect_and_ask)
 
-        def ask() -> None:
-            for link in self._links.values():
-                link.connect_anew()
-            self._ask_about_removal()
-
-        self._owner.loop.call_later(self._owner.config.election_ms / 1000, ask)
+    def _reconnect_and_ask(self) -> None:
+        for link in self._links.values():
+            link.connect_anew()
+        self._ask_about_removal()
 
     def close(self) -> None:
         """Close every link, and stop snapshots on their way."""

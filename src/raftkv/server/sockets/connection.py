@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, cast
+from typing import ClassVar, Final, Protocol, cast
 
 from etcdwire.http import frames
 from raftkv.api.measures.counters import Metrics
@@ -61,10 +61,10 @@ _LOG: Final = logging.getLogger("raftkv.connections")
 class AcceptMetrics:
     """Of all listening sockets of this process; they only grow."""
 
-    accepted = 0
-    delayed = 0
+    accepted: ClassVar[int] = 0
+    delayed: ClassVar[int] = 0
     """Times that there was no file descriptor to spare for a caller, here or in a worker."""
-    refusals = Throttle()
+    refusals: ClassVar[Throttle] = Throttle()
 
 
 class Codec(Protocol):
