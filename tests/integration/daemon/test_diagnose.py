@@ -63,11 +63,11 @@ def test_a_restart_is_told(tmp_path: Path, capsys: Output) -> None:
     with Cluster("raftkv", tmp_path) as cluster:
         member = cluster.members[0]
 
-        def samples_count() -> int:
+        def count_saved_samples() -> int:
             file = next(tmp_path.rglob("member/samples"))
             return file.stat().st_blocks if file.exists() else 0
 
-        wait_for(samples_count, 4 * INTERVAL_S, "the first sample is on the disk")
+        wait_for(count_saved_samples, 4 * INTERVAL_S, "the first sample is on the disk")
         library = find_library()
         if library is not None:
             WrongClock(member, library).set(3600)  # it is another time for who asks
@@ -334,13 +334,15 @@ def test_a_member_that_is_stopped_within_a_sync_has_no_slow_disk(tmp_path: Path)
         url, waking = member.client_url, (member.process.send_signal, (signal.SIGCONT,))
         cluster.settle_level()
         cluster.wait_published()
-        wait_for(lambda: samples_count(url), 4 * INTERVAL_S, "all syncs of the start have ended")
+        wait_for(
+            lambda: count_samples_at(url), 4 * INTERVAL_S, "all syncs of the start have ended"
+        )
         with syncs_with("signal=SIGSTOP:when=1", member, log):
             threading.Timer(3, *waking).start()
             client.put("k", "1")
         member.process.send_signal(signal.SIGCONT)  # the store's first sync has stopped it, too
-        count = samples_count(url)
-        wait_for(lambda: samples_count(url) > count, 4 * INTERVAL_S, "a sample has it")
+        count = count_samples_at(url)
+        wait_for(lambda: count_samples_at(url) > count, 4 * INTERVAL_S, "a sample has it")
         samples = client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse).samples
         assert max(one.sync_longest_us for one in samples) < max(one.lag_us for one in samples) / 2
 
@@ -571,7 +573,7 @@ def cluster_for(name: str, directory: Path) -> Cluster:
     return RelayedCluster("raftkv", directory, flags=quota)
 
 
-def samples_count(url: str) -> int:
+def count_samples_at(url: str) -> int:
     with Client([url], timeout_s=30) as client:
         return count_samples(client)
 
@@ -600,7 +602,7 @@ def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) 
         with cluster.client() as client:
             for number in range(ROWS if name.startswith("reader") else 0):
                 client.put(f"row/{number:04}", bytes(ROW_BYTES))
-            wait_for(lambda: samples_count(url) >= SAMPLES, 60, "what is usual is known")
+            wait_for(lambda: count_samples_at(url) >= SAMPLES, 60, "what is usual is known")
             # It connects now: a member without free descriptors refuses new clients.
             observer = stack.enter_context(Client([url], timeout_s=30))
             former = count_samples(observer)
@@ -618,7 +620,7 @@ def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) 
 def test_a_quiet_cluster_has_nothing_unusual(tmp_path: Path, capsys: Output) -> None:
     with Cluster("raftkv", tmp_path, 3) as cluster:
         url = cluster.endpoints[0]
-        wait_for(lambda: samples_count(url) >= SAMPLES, 60, "some samples")
+        wait_for(lambda: count_samples_at(url) >= SAMPLES, 60, "some samples")
         wait_for(
             lambda: all(map(is_about_host, diagnose(cluster.endpoints, capsys, 10))),
             60,
