@@ -85,6 +85,7 @@ nav:
       - docs/reference/etcd-engine.md
       - docs/reference/raftkvd.md
       - docs/reference/raftkvd-flags.md
+      - docs/reference/compiled-engine.md
       - docs/reference/raftkvctl.md
       - docs/reference/python-api.md
       - docs/reference/python-guarantees.md

@@ -141,13 +141,16 @@ class Side:
         flags: Sequence[str] = (),
         *,
         is_deployed: bool = False,
+        python: str = sys.executable,
     ) -> None:
         self.authority = authority = Authority(directory, "servers")
         if is_deployed:
             flags = [*deployed.list_flags(authority), *flags]
         kind = deployed.DeployedCluster if is_deployed else deployed.TunedCluster
         certificate = authority.issue("server")
-        self.cluster = kind(engine, directory, size, [*FLAGS, *flags], sources, certificate)
+        self.cluster = kind(
+            engine, directory, size, [*FLAGS, *flags], sources, certificate, python=python
+        )
         self.cluster.__enter__()
         self.token = ""
         self.leader = self.find_leader()

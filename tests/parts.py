@@ -31,6 +31,7 @@ PARTS = {
     "speed": SPEED,
     "compatibility-charm": ("compatibility/test_actions",),
     "compatibility": ("compatibility/*",),
+    "compiled": _charm("compiled_engine"),
     "charm-life": _charm("three_units life consumers authorities lone_members turns"),
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
@@ -62,7 +63,7 @@ PARTS = {
 LONG_ONLY = (
     *SPEED,
     "compatibility/*",
-    *_charm("cluster_view networks"),
+    *_charm("cluster_view compiled_engine networks"),
     "integration/clients/test_http_clients",
     "integration/localjuju/plain/test_killed_agent",
     "integration/localjuju/test_faults",

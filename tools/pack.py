@@ -55,6 +55,7 @@ release is upgraded with a charm that has exactly its own."""
 OPS = ("ops", "pyyaml", "websocket-client", "opentelemetry-api", "typing-extensions")
 BASES = (("22.04", "3.10"), ("24.04", "3.12"), ("26.04", "3.14"))
 DOWNLOADS_AT_ONCE = 2
+COMPILED_BUNDLE = "raftkv-engine-compiled.tar.gz"
 
 
 @cache
@@ -120,8 +121,20 @@ def main() -> None:
         "for its Python, in dist/here",
     )
     parser.add_argument("--into", type=Path, help="write the unpacked charm etcd here, no files")
+    parser.add_argument(
+        "--compiled",
+        action="store_true",
+        help=f"write only dist/{COMPILED_BUNDLE}, for units with this machine's architecture and Python",
+    )
     arguments = parser.parse_args()
     cache = WheelCache(ROOT / ".cache/pack")
+    if arguments.compiled:
+        if arguments.arch != find_arch():
+            parser.error(f"--compiled cannot cross-compile: run it on an {arguments.arch} machine")
+        if arguments.only or arguments.into:
+            parser.error("--compiled packs no charm: leave out --only and --into")
+        Packer(arguments.arch, cache, [f"3.{sys.version_info[1]}"]).pack_compiled(ROOT / "dist")
+        return
     if arguments.only == "here" and arguments.into is None:
         Packer(find_arch(), cache, find_minors_here()).pack_here(ROOT / "dist/here")
         return
@@ -179,6 +192,19 @@ class Packer:
             if only != "test":
                 self._pack_etcd(Path(name) / "etcd", dist, suffix)
             others.result()
+
+    def pack_compiled(self, dist: Path) -> None:
+        """Write the bundle of the compiled engine."""
+        dist.mkdir(exist_ok=True)
+        with tempfile.TemporaryDirectory() as name:
+            wheels = Path(name) / "engine"
+            own, _ = self._add_engine(wheels)
+            command = [sys.executable, ROOT / "tools/pack_compiled.py", wheels / own.name]
+            if code := subprocess.call(command):
+                sys.exit(code)
+            write_bundle(list(wheels.glob("*.whl")), dist / COMPILED_BUNDLE)
+        keep_release(dist / COMPILED_BUNDLE)
+        self._say(f"{COMPILED_BUNDLE}: for Python {', '.join(self._minors)} on {self._arch}")
 
     def _pack_etcd(self, etcd: Path, dist: Path, suffix: str) -> None:
         """Write the charm `etcd`, and the engine in it as files of their own."""

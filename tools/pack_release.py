@@ -22,10 +22,11 @@ def read_commit() -> str:
     return done.stdout.strip()
 
 
-def stamp_release() -> str:
-    """Return the text of the module with the version, with the commit filled in."""
+def stamp_release(build: str = "") -> str:
+    """Return the text of the module with the version, with the commit and the kind of build."""
+    label = ".".join(filter(None, (read_commit(), build)))
     text = (ROOT / RELEASE).read_text()
-    return text.replace('COMMIT: Final = ""', f'COMMIT: Final = "{read_commit()}"')
+    return text.replace('COMMIT: Final = ""', f'COMMIT: Final = "{label}"')
 
 
 def name_release() -> str:

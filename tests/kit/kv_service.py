@@ -2,19 +2,24 @@
 
 from types import SimpleNamespace
 
+from raftkv.api.access import Authorizer
 from raftkv.api.admission import NORMAL
 from raftkv.api.barrier import ReadBarrier
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.proposer import Proposer
 from raftkv.api.settings import Limits
+from raftkv.api.turns import Turns
 from raftkv.api.v3.kv import KVService
 from raftkv.api.v3.reads import RangeReader
 
 
-def make_kv_service(machine, *, read=None, propose_all=None):
-    consensus = SimpleNamespace(cluster_id=1, member_id=1, status=SimpleNamespace(term=1))
+def make_kv_service(machine, *, read=None, propose_all=None, status=None):
+    status = status or SimpleNamespace(term=1)
+    consensus = SimpleNamespace(cluster_id=1, member_id=1, status=status)
     consensus.read, consensus.propose_all = read, propose_all
     headers, barrier = ResponseHeaders(consensus, machine), ReadBarrier(consensus, machine)
     proposer = Proposer(consensus, machine, SimpleNamespace(mode=NORMAL), barrier, headers)
-    reader = RangeReader(consensus, machine, barrier, headers, SimpleNamespace(client=0), None)
-    return KVService(machine, proposer, reader, barrier, None, None, Limits(128, 1 << 20, 1 << 30))
+    reader = RangeReader(consensus, machine, barrier, headers, Turns(None), None)
+    authorizer = Authorizer(consensus, machine, None, barrier, None)
+    limits = Limits(128, 1 << 20, 1 << 30)
+    return KVService(machine, proposer, reader, barrier, authorizer, None, limits)

@@ -26,7 +26,8 @@ START_TIMEOUT_S = 20.0
 PATIENT_S = 20.0
 _TRACEBACK = "Traceback (most recent call last)"
 ROOT = Path(__file__).resolve().parents[2]
-SOURCES = str(ROOT / "src")
+SOURCES = os.environ.get("ENGINE_SOURCES", str(ROOT / "src"))
+"""The code of the programs that tests start. The variable may name an unpacked wheel."""
 NEWEST = ROOT / ".cache/newest"
 """Where ``./run test-long`` puts the newest etcd and etcdctl, if Go is here to build them."""
 
@@ -57,13 +58,13 @@ def free_ports(count: int) -> list[int]:
     return found
 
 
-def command_of(engine: str) -> list[str] | None:
+def command_of(engine: str, python: str = sys.executable) -> list[str] | None:
     """How to start ``raftkv``, ``etcd`` (of PATH) or ``newest`` (etcd); None where it is not to be had."""
     if engine == "raftkv":
         # To run any test with them.
         names = {"SHRUNKEN_LIMITS", "ROWS_IN_MEMORY", "BACKLOG_BYTES", "CHANGES_MAX", "RECENT_MS"}
         is_shrunken = not names.isdisjoint(os.environ)
-        return [sys.executable, "-m", "tests.kit.shrunken_daemon" if is_shrunken else "raftkv"]
+        return [python, "-m", "tests.kit.shrunken_daemon" if is_shrunken else "raftkv"]
     path = shutil.which("etcd", path=NEWEST if engine == "newest" else None)
     return [path] if path else None
 
@@ -183,6 +184,7 @@ class Cluster:
     members: list[Process] = field(default_factory=list)
     may_fail: bool = False
     """Whether a member may log an error of its own code."""
+    python: str = sys.executable
 
     def __enter__(self) -> Cluster:  # noqa: PYI034 - Self needs Python 3.11
         self.make_members([f"m{i}" for i in range(self.size)])
@@ -210,7 +212,7 @@ class Cluster:
 
     def add_member(self, name: str, client: str, peer: str, advertised: dict[str, str]) -> Process:
         """One that listens at these URLs, while its peers reach each by what is advertised."""
-        command = command_of(self.engine)
+        command = command_of(self.engine, self.python)
         assert command is not None, f"{self.engine} is not installed"
         enable_v2 = () if self.engine == "newest" else ("--enable-v2=true",)
         arguments = [

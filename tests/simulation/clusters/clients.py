@@ -84,7 +84,7 @@ class Clients:
         if is_write:
             key = world.below(KEYS_COUNT)
             member.submit(Propose((encode_put(number, key, number),), (operation,)))
-        elif number % 2:
+        elif number % 2 or member.replica is None:
             member.submit(Read((operation,)))
         else:
             self._compare(member, operation)
@@ -97,7 +97,7 @@ class Clients:
             operation.waiter = waiter
             member.submit(Read((operation,)))
 
-        compare(read, lambda: self._finish_read(member, operation))
+        compare(member.replica.views, read, lambda: self._finish_read(member, operation))
 
     def on_effects(self, member: SimulatedMember, effects: Effects) -> None:
         """Take the answers of one step."""

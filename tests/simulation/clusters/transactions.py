@@ -14,6 +14,7 @@ from etcdwire.errors import ApiError
 from etcdwire.messages import Compare, CompareTarget, TxnRequest
 from etcdwire.protobuf import encode
 from raftkv.api.waiters import ReadyWaiter
+from raftkv.replica.views import ReplicaViews
 from tests.kit.kv_service import make_kv_service
 from tests.kit.one_member import Answer, new_machine
 
@@ -36,6 +37,10 @@ class _Call(Answer):
         raise AssertionError(f"a comparison failed: {error}")
 
 
-def compare(read: Callable[[ReadyWaiter], None], done: Callable[[], None]) -> None:
+def compare(
+    status: ReplicaViews, read: Callable[[ReadyWaiter], None], done: Callable[[], None]
+) -> None:
     """Send one to a member that reads with ``read``; ``done`` is called with its answer."""
-    make_kv_service(_EMPTY, read=read).txn([(_Call(done), _GUARD, None)], _Call.fail)
+    make_kv_service(_EMPTY, read=read, status=status).txn(
+        [(_Call(done), _GUARD, None)], _Call.fail
+    )
