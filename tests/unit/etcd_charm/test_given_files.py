@@ -91,6 +91,7 @@ def test_a_damaged_engine_is_named_and_the_present_one_stays(paths, tmp_path, co
     ("name", "changes", "reason"),
     [
         ("raftkv.whl", {}, "without version or tags: raftkv.whl"),
+        ("raftkv-9-cp39-cp39-linux_x86_64.whl", {}, "no wheels of raftkv .*: attach a bundle"),
         ("", {"code": "def"}, "does not run .*SyntaxError"),
         ("", {"code": "import left_out"}, "does not run .*No module named 'left_out'"),
         ("", {"requires": "PyYAML>=6.0"}, "does not run .*No module named 'yaml'"),

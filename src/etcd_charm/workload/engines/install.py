@@ -241,9 +241,9 @@ def choose_wheels(names: list[str]) -> list[str]:
     if missing or not any(name.startswith("raftkv-") for name in chosen.values()):
         wanted = ", ".join(sorted(missing)) or "raftkv"
         machine = f"Python 3.{sys.version_info[1]} on {platform.machine()}"
-        raise NeedsOperator(
-            Code.ENGINE_UNUSABLE, f"the engine has no wheels of {wanted} for {machine}"
-        )
+        reason = f"the engine has no wheels of {wanted} for {machine}"
+        remedy = "attach a bundle that fits as the resource raftkv, or an empty file to remove one"
+        raise NeedsOperator(Code.ENGINE_UNUSABLE, f"{reason}: {remedy}")
     return sorted(chosen.values())
 
 
