@@ -20,11 +20,12 @@ from tests.kit.servers import ROOT
 
 SEEDS = 100
 DAEMON_TESTS = """
-    access audit_log call_endings certificates damage deadlines failed_syncs failover faults formats
-    histories leases locks lost_disks restore space standby
+    access archive audit_log call_endings certificates damage deadlines failed_syncs failover faults
+    formats histories leases locks lost_disks restore space standby
 """
 SUITES = {
     "conformance": ["tests/conformance/api/test_api.py", "-k", "raftkv or workers"],
+    "differential": ["tests/differential"],
     "daemon": [f"tests/integration/daemon/test_{name}.py" for name in DAEMON_TESTS.split()],
 }
 
