@@ -14,12 +14,22 @@ import statistics
 import sys
 import tempfile
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks.side_by_side import LOADS, Side, alternate, is_deployed  # noqa: E402
 from tests.kit.servers import SOURCES  # noqa: E402
+
+Rounds = list[dict[str, Any]]
+
+
+def format_ratio(key: str, rounds: Rounds, base: Rounds, digits: int = 2) -> str:
+    """The mean of the ratios within each round, and its standard error."""
+    ratios = [one[key] / other[key] for one, other in zip(rounds, base, strict=True)]
+    error = statistics.stdev(ratios) / len(ratios) ** 0.5
+    return f"{statistics.mean(ratios):.{digits}f} ± {error:.{digits}f}"
 
 
 def compare(other: Path, loads: list[str], size: int, rounds: int) -> None:
@@ -47,14 +57,12 @@ def compare(other: Path, loads: list[str], size: int, rounds: int) -> None:
 
 def compare_one(load: str, size: int, sides: dict[str, Side], rounds: int, work: Path) -> str:
     """The row of one load; pairs are other / this."""
-    found = list(alternate(load, sides, rounds, work).values())
-    ratios = [this["rps"] / other["rps"] for other, this in zip(*found, strict=True)]
-    error = statistics.stdev(ratios) / len(ratios) ** 0.5
+    other, this = alternate(load, sides, rounds, work).values()
     pairs = [
-        " / ".join(f"{statistics.median(row[key] for row in rows):.0f}" for rows in found)
+        " / ".join(f"{statistics.median(row[key] for row in rows):.0f}" for rows in (other, this))
         for key in ("p50_us", "p99_us", "cpu_us")
     ]
-    ratio = f"{statistics.mean(ratios):.3f} ± {error:.3f}"
+    ratio = format_ratio("rps", this, other, digits=3)
     return f"| {size} | {load} | {ratio} | {' | '.join(pairs)} |"
 
 

@@ -15,17 +15,16 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.against import Rounds, format_ratio  # noqa: E402
 from benchmarks.go_programs import build_program  # noqa: E402
 from benchmarks.side_by_side import DEPLOYED, Side, alternate, describe_run  # noqa: E402
 from tests.kit.bundles import COMPILED, unpack_engine  # noqa: E402
 
 HEAD = "| load | build | requests /s | **ratio to etcd** | CPU µs | CPU / default | p99 ms |"
-Rounds = list[dict[str, Any]]
 
 
 def make_environment(python: str, folder: Path) -> str:
@@ -35,12 +34,6 @@ def make_environment(python: str, folder: Path) -> str:
     subprocess.run([*uv, "venv", f"--python={python}", str(folder)], check=True)
     subprocess.run([*uv, "pip", "install", f"--python={made}", lock], check=True)
     return made
-
-
-def format_ratio(key: str, rounds: Rounds, base: Rounds) -> str:
-    """The mean of the ratios within each round, and its standard error."""
-    ratios = [one[key] / other[key] for one, other in zip(rounds, base, strict=True)]
-    return f"{statistics.mean(ratios):.2f} ± {statistics.stdev(ratios) / len(ratios) ** 0.5:.2f}"
 
 
 def format_row(load: str, name: str, found: dict[str, Rounds]) -> str:
