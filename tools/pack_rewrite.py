@@ -30,7 +30,7 @@ COMPILED = {
     "raftkv/store": "key_log key_order memory_index mvcc range_cache range_walk ranges row_table txn",
 }
 """Patterns of modules, by package. Compiled code does not release the GIL in a loop, and does not limit
-recursion. So the work of background threads and the v2 tree stay interpreted."""
+recursion. So the backend, whose threads run long loops, and the v2 tree stay interpreted."""
 DATA_CLASS_DECORATORS = ("frozen", "changeable")
 PREAMBLE = """
 import dataclasses as _dataclasses

@@ -1,4 +1,4 @@
-"""The compiled engine passes the tests of the default one, and the charm rolls it out.
+"""The compiled engine passes conformance and fault tests, and the charm rolls it out.
 
 Compiled code checks its type annotations at run time, so a wrong one fails only here.
 """
