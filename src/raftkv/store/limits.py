@@ -24,6 +24,8 @@ PAGE_KEYS = 4000
 KEPT_PIECE_KEYS = 250
 KEPT_BYTES = 8 << 20
 """Of a long answer without values: kept in pieces when it is measured. The rest is made twice."""
+MERGED_RUNS = 64
+"""Sorted runs in a group. A million keys make 5,000 runs, and so about as many groups as this."""
 KEYS_COUNTED = 2048
 """Of a large store: a range with more keys counts as one with very many."""
 FORGET_SLICE_ROWS = 500

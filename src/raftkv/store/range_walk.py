@@ -11,11 +11,12 @@ import sys
 from abc import ABC, abstractmethod
 from array import array
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from hashlib import blake2b
 from itertools import chain, islice
 from operator import itemgetter
-from typing import Any
+from typing import Any, Final
 
 from etcdwire.messages import KeyValue, RangeRequest, SortOrder, SortTarget
 from etcdwire.protobuf import decode
@@ -23,6 +24,10 @@ from raftkv.store import limits
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.pages import find_keys, join_rows, read_rows, size_of_rows, without_value
 from raftkv.store.ranges import encode_tail, is_filtered, order_of, passes
+
+_HEAD_BYTES: Final = 64
+_Rank = Callable[[tuple[Any, int]], Any]
+"""Makes an entry of a run comparable."""
 
 
 def walk(store: KeyValueStore, request: RangeRequest) -> RangeWalk:
@@ -162,9 +167,13 @@ class _PlainWalk(RangeWalk):
 
 
 class _SortedWalk(RangeWalk):
-    """What filters let through, sorted; each step's keys first, then all steps' merged."""
+    """What filters let through, sorted; each step's keys first, then all steps' merged.
 
-    __slots__ = ("_merged", "_run", "_runs", "_unread")
+    Starting a merge touches all its inputs. The runs are therefore merged in groups, and each group
+    starts in a step of its own.
+    """
+
+    __slots__ = ("_groups", "_merged", "_run", "_runs", "_unread")
     _COST = 5
     """Of a key, where a plain walk's is 1: it is decoded and compared."""
 
@@ -174,6 +183,7 @@ class _SortedWalk(RangeWalk):
         """(what to sort by, row id) of this step's keys."""
         self._runs: list[list[tuple[Any, int]]] = []
         """Of all steps; emptied while they are merged."""
+        self._groups: list[Iterator[tuple[Any, int]]] = []
         self._unread: list[int] = []
         """The rest of the last page of row ids, reversed."""
         self._merged: Iterator[tuple[Any, int]] | None = None
@@ -200,26 +210,37 @@ class _SortedWalk(RangeWalk):
 
     def forget(self, keys_max: int) -> bool:
         self._merged = None
+        if self._groups:
+            self._groups.pop()
         while self._runs and keys_max > 0:
             keys_max -= len(self._runs.pop()) or 1
-        return not self._runs
+        return not self._runs and not self._groups
 
     def _gather(self, keys_max: int, bytes_max: int) -> None:
         is_all = self._visit(keys_max, bytes_max)
+        run, self._run = self._run, []
+        self._matched += len(run)
         order = order_of(self._request)
-        is_reversed = order == SortOrder.DESCEND
+        rank: _Rank = itemgetter(0)
+        if self._request.sort_target == SortTarget.VALUE:
+            rank = partial(_Value, self.store)
         if order != SortOrder.NONE:
-            self._run.sort(key=itemgetter(0), reverse=is_reversed)
-        self._matched += len(self._run)
-        self._runs.append(self._run)
-        self._run = []
-        if not is_all:
-            return
-        runs = map(_consume, self._runs)
+            run.sort(key=rank, reverse=order == SortOrder.DESCEND)
+        if self._request.limit > 0:
+            del run[self._request.limit :]
+        self._runs.append(run)
+        ungrouped = self._runs[len(self._groups) * limits.MERGED_RUNS :]
+        if is_all or len(ungrouped) == limits.MERGED_RUNS:
+            group = self._merge([_consume(one, rank) for one in ungrouped])
+            self._groups.append(chain(list(islice(group, 1)), group))
+        if is_all:
+            self._merged = self._merge(self._groups)
+
+    def _merge(self, inputs: list[Iterator[tuple[Any, int]]]) -> Iterator[tuple[Any, int]]:
+        order = order_of(self._request)
         if order == SortOrder.NONE:
-            self._merged = chain.from_iterable(runs)
-        else:
-            self._merged = heapq.merge(*runs, key=itemgetter(0), reverse=is_reversed)
+            return chain(*inputs)
+        return iter(heapq.merge(*inputs, key=itemgetter(0), reverse=order == SortOrder.DESCEND))
 
     def _visit(self, keys_max: int, bytes_max: int) -> bool:
         """Read the next rows; return whether the range is exhausted."""
@@ -237,10 +258,11 @@ class _SortedWalk(RangeWalk):
         row = self.store.rows.get(row_id)
         value = decode(KeyValue, row)
         if passes(self._request, value.create_revision, value.mod_revision):
-            self._run.append((self._sort_key(value, row_id), row_id))
+            self._run.append((self._sort_key(value), row_id))
         return len(row)
 
-    def _sort_key(self, value: KeyValue, row_id: int) -> Any:
+    def _sort_key(self, value: KeyValue) -> int | bytes:
+        """Return a plain value, so that the garbage collector need not track a million entries."""
         match self._request.sort_target:
             case SortTarget.KEY:
                 return value.key
@@ -250,14 +272,22 @@ class _SortedWalk(RangeWalk):
                 return value.create_revision
             case SortTarget.MOD:
                 return value.mod_revision
-        return _Value(self.store, row_id, value.value)
+        return _abbreviate(value.value)
 
 
-def _consume(run: list[tuple[Any, int]]) -> Iterator[tuple[Any, int]]:
+def _consume(run: list[tuple[Any, int]], rank: _Rank) -> Iterator[tuple[Any, int]]:
     """Its entries, each forgotten as it is taken: a million at once would take long to forget."""
     run.reverse()
     while run:
-        yield run.pop()
+        entry = run.pop()
+        yield rank(entry), entry[1]
+
+
+def _abbreviate(value: bytes) -> bytes:
+    """Return a short value whole, and the head and digest of a longer one."""
+    if len(value) <= _HEAD_BYTES:
+        return value
+    return value[:_HEAD_BYTES] + blake2b(value, digest_size=16).digest()
 
 
 class _Value:
@@ -268,14 +298,12 @@ class _Value:
     """
 
     __slots__ = ("_digest", "_head", "_row_id", "store")
-    _HEAD_BYTES = 64
 
-    def __init__(self, store: KeyValueStore, row_id: int, value: bytes) -> None:
+    def __init__(self, store: KeyValueStore, entry: tuple[bytes, int]) -> None:
         self.store = store
-        self._row_id = row_id
-        self._head = value[: self._HEAD_BYTES]
-        is_whole = len(value) <= self._HEAD_BYTES
-        self._digest = b"" if is_whole else blake2b(value, digest_size=16).digest()
+        abbreviated, self._row_id = entry
+        self._head = abbreviated[:_HEAD_BYTES]
+        self._digest = abbreviated[_HEAD_BYTES:]
 
     def __lt__(self, other: _Value) -> bool:
         if self._head != other._head:

@@ -64,7 +64,7 @@ def test_large_range_is_sent_in_steps_after_its_length() -> None:
 
 def test_sorted_range_frees_unused_rows_in_steps() -> None:
     member = filled()
-    answer = member.call("Range", m.RangeRequest(b"k", b"l", 1, sort_target=m.SortTarget.VALUE))
+    answer = member.call("Range", m.RangeRequest(b"k", b"l", 200, sort_target=m.SortTarget.VALUE))
     while answer.body is None:
         member.run_later()
     turns = 0

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import random
 
 import pytest
 
 from etcdwire.messages import RangeRequest, SortOrder, SortTarget
+from raftkv.store import limits
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.range_walk import walk
@@ -68,6 +70,30 @@ def test_walked_is_answered(request_: RangeRequest) -> None:
     assert b"".join(pieces) + walked.tail == wanted
     assert sum(map(len, pieces)) == walked.size_bytes
     walked.close()
+
+
+@pytest.mark.parametrize("merged_runs", [1, 3])
+def test_groups_of_runs_keep_the_order(merged_runs, monkeypatch):
+    monkeypatch.setattr(limits, "MERGED_RUNS", merged_runs)
+    store = KeyValueStore(NoRows())
+    write(store, random.Random(7), 150)
+    for request in (one for one in REQUESTS if not one.revision):
+        walked = walk(store, request)
+        while not walked.measure(50, 2000):
+            pass
+        assert b"".join(walked.pieces(20, 1000)) + walked.tail == answer_range(store, request)
+
+
+def test_sorted_keys_give_the_garbage_collector_little_to_track():
+    store = KeyValueStore(NoRows())
+    write(store, random.Random(7), 4000)
+    gc.collect()
+    before = len(gc.get_objects())
+    walked = walk(store, RangeRequest(b"k", b"l", sort_target=SortTarget.VALUE))
+    while walked.count < 1500:
+        walked.measure(1000, 1 << 20)
+    gc.collect()
+    assert len(gc.get_objects()) - before < 150
 
 
 def test_equal_long_values_are_not_read_to_be_compared(monkeypatch: pytest.MonkeyPatch) -> None:
