@@ -32,30 +32,31 @@ class Book:
             yield self.records
 
     @contextmanager
-    def change(self) -> Iterator[Records]:
+    def change(self, *, quiet: bool = False) -> Iterator[Records]:
         """Hold the lock; on leaving the outermost block write and wake the others.
 
         All or nothing: an exception, or a disk that takes no more, leaves the records as they
-        were before the outermost block.
+        were before the outermost block. A ``quiet`` block wakes the others only if a record has changed.
         """
         with self.lock:
+            has_changed = True
             self._depth += 1
             try:
                 yield self.records
                 if self._depth == 1:
-                    self._save()
+                    has_changed = self._save()
             except BaseException:
                 if self._depth == 1:
                     self._restore()
                 raise
             finally:
                 self._depth -= 1
-                if self._depth == 0:
+                if self._depth == 0 and (has_changed or not quiet):
                     self.changed.notify_all()
 
-    def _save(self) -> None:
-        if self._journal is not None and not self.closed:
-            self._journal.save(self.records)
+    def _save(self) -> bool:
+        """Return whether a record may have changed."""
+        return self._journal is None or self.closed or self._journal.save(self.records)
 
     def _restore(self) -> None:
         if self._journal is not None and not self.closed:

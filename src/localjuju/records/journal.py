@@ -65,8 +65,8 @@ class Journal:
         self._remember(records)
         return records
 
-    def save(self, records: Records) -> None:
-        """Append what changed; no line when nothing did.
+    def save(self, records: Records) -> bool:
+        """Append what changed, and return whether anything did.
 
         Raises JujuError when it cannot be written; then nothing is remembered as written.
         """
@@ -80,7 +80,7 @@ class Journal:
                     put[key] = text
         gone = [key for key in self._written if key not in seen]
         if not put and not gone:
-            return
+            return False
         self._append([f"{json.dumps(key)}:{text}" for key, text in put.items()], gone)
         self._written |= put
         for key in gone:
@@ -90,6 +90,7 @@ class Journal:
             if key in put and _is_sealed(key, record):
                 self._sealed.add(key)
         self._compact_when_large()
+        return True
 
     def restore(self, records: Records) -> None:
         """Take back what changed since the last save; records that stay keep their identity."""

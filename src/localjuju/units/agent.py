@@ -216,10 +216,10 @@ class UnitAgent(threading.Thread):
         if unit.local.installed or unit.local.deployed or unit.life == "alive":
             app = records.applications[unit.app]
             if not leadership.leader_of(records, app, now):
-                with self.book.change():
+                with self.book.change(quiet=True):
                     leadership.claim(records, unit, now)
         if any(end.is_implicit for r in records.relations_of(unit.app) for end in r.ends):
-            with self.book.change():
+            with self.book.change(quiet=True):  # or idle agents would wake each other for ever
                 follow_implicit(records, unit)
         order = [str(relation.number) for relation in records.relations_of(unit.app)]
         self.chooser.shuffle(order)

@@ -180,7 +180,7 @@ def _read(
     if not rules.may_read(context.records, secret, context.unit):
         raise JujuError("permission denied")
     number = secret.latest
-    with context.book.change():
+    with context.book.change(quiet=True):
         if label and rules.is_manager(secret, context.unit, leads=context.is_leader()):
             secret.label, label = label, ""
         if not peek or label or context.unit_name not in secret.consumers:

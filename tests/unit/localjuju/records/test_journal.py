@@ -4,6 +4,7 @@ import resource
 import signal
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -61,6 +62,18 @@ def test_deleted_records_stay_away(shelf: Shelf) -> None:
     with book.change() as records:
         del records.units["b/1"]
     assert shelf.open().records.units == {}
+
+
+def test_a_quiet_block_wakes_agents_only_if_a_record_changes(shelf):
+    book = shelf.open()
+    fill(book)
+    book.changed = Mock(wraps=book.changed)
+    with book.change(quiet=True):
+        pass
+    book.changed.notify_all.assert_not_called()
+    with book.change(quiet=True) as records:
+        del records.units["b/1"]
+    book.changed.notify_all.assert_called_once()
 
 
 def test_a_change_of_nothing_writes_nothing(shelf: Shelf) -> None:
