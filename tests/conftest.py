@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from localjuju.machines.nspawn import missing_prerequisites
 from tests.kit.held_mutexes import holds_robust_mutex
 from tests.kit.sweeps import IS_LONG
-from tests.parts import PARTS, find_group, find_part, is_long_only
+from tests.parts import DEFAULT_ONLY, PARTS, find_group, find_part, is_long_only
 
 settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -102,7 +102,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         return None
     name, part = _name_of(collection_path), config.getoption("--part")
     if part is not None:
-        return find_part(name) != part or None
+        return find_part(name) != part or name == DEFAULT_ONLY or None
     return (is_long_only(name) and not IS_LONG) or None
 
 

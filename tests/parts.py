@@ -27,12 +27,15 @@ SPEED = (
 )
 """Tests with time limits. They run one after the other, and need an otherwise idle machine."""
 
+DEFAULT_ONLY = "integration/etcd/test_three_units"
+"""It has no longer form, so a part would only repeat it."""
+
 PARTS = {
     "speed": SPEED,
     "compatibility-charm": ("compatibility/test_actions",),
     "compatibility": ("compatibility/*",),
     "compiled": _charm("compiled_engine"),
-    "charm-life": _charm("three_units life consumers authorities lone_members turns"),
+    "charm-life": _charm("life consumers authorities lone_members turns"),
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
     "charm-upgrades": _charm("upgrades first_release adoption"),

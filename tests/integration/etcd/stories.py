@@ -11,7 +11,7 @@ from pathlib import Path
 import jubilant
 
 from etcd_charm.workload.engines.config_files import bracket
-from kvclient import Client, ClientTLS
+from kvclient import Client, ClientTLS, RequestError
 
 ARCHIVE = "etcd_client_credentials.tar.gz"
 CREDENTIALS = ("ca.crt", "client.crt", "client.key")
@@ -65,6 +65,16 @@ def fetch_credentials(
 def list_endpoints(status: jubilant.Status, app: str = "etcd") -> list[str]:
     units = status.apps[app].units.values()
     return [f"https://{bracket(unit.public_address)}:2379" for unit in units]
+
+
+def is_guarded(endpoints: list[str], tls: ClientTLS) -> bool:
+    """Whether auth is on: without it everybody may list the users."""
+    with Client(endpoints, tls=tls, timeout_s=5.0) as client:
+        try:
+            client.user_list()
+        except RequestError as error:
+            return "permission denied" in str(error)
+    return False
 
 
 class Keys:

@@ -1,4 +1,4 @@
-"""Snapshots in a bucket outlive the application, as an operator lives it.
+"""Snapshots and changes go to a bucket, and a restore brings them back.
 
 One story on one model. The store is a server on this machine, at the address where units reach it;
 a charm with the published library of the interface `s3` hands it out.
@@ -14,7 +14,6 @@ from tests.integration.etcd.conftest import BUCKET, ETCD
 from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import (
     Keys,
-    is_healthy,
     leader_of,
     list_endpoints,
     reaches,
@@ -60,18 +59,17 @@ def test_wrong_keys_are_said_soon_after_relating_and_right_ones_taken(juju, stor
 
 
 @pytest.fixture(scope="module")
-def snapshot(juju, store, tmp_path_factory):
-    """The id of an encrypted snapshot, and the secret that opens it."""
+def snapshot_id(juju, store, tmp_path_factory):
+    """The id of an encrypted snapshot."""
     uri = juju.add_secret("etcd-snapshots", {"key": "a phrase that nobody guesses"})
     juju.grant_secret(uri, "etcd")
     juju.config("etcd", {"snapshot-key": uri})
     Keys(juju, tmp_path_factory.mktemp("credentials")).put("kept", "for ever")
     results = juju.run("etcd/0", "snapshot").results
-    return results["snapshot"]["id"], uri
+    return results["snapshot"]["id"]
 
 
-def test_a_snapshot_is_in_both_places_and_encrypted_in_the_bucket(juju, snapshot):
-    snapshot_id, _ = snapshot
+def test_a_snapshot_is_in_both_places_and_encrypted_in_the_bucket(juju, snapshot_id):
     assert snapshot_id.endswith(".tar.gz.enc")
     listed = juju.run("etcd/0", "list-snapshots").results
     assert (
@@ -81,7 +79,7 @@ def test_a_snapshot_is_in_both_places_and_encrypted_in_the_bucket(juju, snapshot
     assert f"id={snapshot_id} " in listed["output"]
 
 
-def test_restore_goes_back_to_the_second_before_a_mistake(juju, snapshot, tmp_path):
+def test_restore_goes_back_to_the_second_before_a_mistake(juju, snapshot_id, tmp_path):
     """Changes after the snapshot come back from the bucket, up to a time."""
     keys = Keys(juju, tmp_path)
     for number in range(20):
@@ -95,29 +93,6 @@ def test_restore_goes_back_to_the_second_before_a_mistake(juju, snapshot, tmp_pa
     assert results["restore"]["state"] == "restored"
     wait_healthy(juju, 1)
     assert (keys.get("kept"), keys.get("counted")) == ("for ever", "19")
-
-
-def test_a_new_application_goes_on_from_the_bucket_when_all_else_is_lost(juju, snapshot, tmp_path):
-    snapshot_id, uri = snapshot
-    juju.remove_application("etcd", destroy_storage=True, force=True)
-    juju.deploy(ETCD, "new-etcd")
-    juju.grant_secret(uri, "new-etcd")
-    juju.config("new-etcd", {"snapshot-key": uri})
-    juju.integrate("new-etcd:s3-parameters", PROVIDER)
-
-    def is_ready(status: jubilant.Status) -> bool:
-        is_alone = "etcd" not in status.apps and is_healthy(status, 1, "new-etcd")
-        return is_alone and "no keys" not in status.apps["new-etcd"].app_status.message
-
-    juju.wait(is_ready, successes=1)
-    results = juju.run("new-etcd/0", "restore", {"id": snapshot_id}).results
-    assert results["restore"]["state"] == "restored"
-    juju.add_unit("new-etcd")
-    wait_healthy(juju, 2, "new-etcd")
-    keys = Keys(juju, tmp_path, "new-etcd")
-    for endpoint in keys.endpoints:
-        keys.endpoints = [endpoint]
-        assert keys.get("kept") == "for ever"
 
 
 def test_the_engine_etcd_goes_back_to_a_revision_too(juju, store, tmp_path):

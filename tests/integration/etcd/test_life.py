@@ -12,6 +12,7 @@ import socket
 import subprocess
 import tarfile
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import jubilant
@@ -247,18 +248,6 @@ def test_a_snapshot_has_the_checksum_that_the_action_says(juju, tmp_path):
         assert archive.getnames() == ["snapshot.db"]
 
 
-def test_a_wrong_option_blocks_and_the_service_goes_on(juju, story):
-    before = juju.exec("systemctl show -p MainPID raftkvd", unit="etcd/0").stdout
-    juju.config("etcd", {"election_timeout": 200})
-    status = juju.wait(lambda status: jubilant.all_blocked(status, "etcd"))
-    message = status.apps["etcd"].units["etcd/0"].workload_status.message
-    assert "election_timeout" in message
-    assert juju.exec("systemctl show -p MainPID raftkvd", unit="etcd/0").stdout == before
-    story.curl.put("while-blocked", "yes")
-    juju.config("etcd", reset="election_timeout")
-    story.wait(len(story.units()))
-
-
 def test_options_roll_through_the_members_one_at_a_time(juju, story):
     units = story.units()
     options = {"heartbeat_interval": 150, "port": MOVED_PORT, "audit-log": "changes"}
@@ -340,20 +329,14 @@ def test_the_units_that_lead_juju_and_raft_are_removed_at_once(story, left):
     story.assert_nothing_lost(left)
 
 
-def test_the_unit_that_leads_both_is_removed(story):
-    story.grow(2)
-    unit = leader_of(story.juju.status())
-    story.move_raft_leader(unit)
-    _count_pause(story.writer, f"without {unit}, leader of both", lambda: story.shrink(unit))
-    story.juju.wait(has_leader, successes=1)
-    assert leader_of(story.juju.status()) != unit
-    story.assert_nothing_lost(1)
-
-
-def test_units_leave_one_after_the_other(story):
+def test_the_unit_that_leads_both_is_removed_until_one_is_left(story):
     story.grow(3)
     for left in (2, 1):
-        story.shrink(leader_of(story.juju.status()))
+        unit = leader_of(story.juju.status())
+        story.move_raft_leader(unit)
+        _count_pause(story.writer, f"without {unit}, leader of both", partial(story.shrink, unit))
+        story.juju.wait(has_leader, successes=1)
+        assert leader_of(story.juju.status()) != unit
         story.assert_nothing_lost(left)
 
 

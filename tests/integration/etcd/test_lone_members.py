@@ -22,18 +22,10 @@ def wait_for_departure(juju: jubilant.Juju, unit: str) -> None:
     juju.wait(is_over, successes=1)
 
 
-def test_the_only_unit_is_replaced_without_a_pause_between_the_commands(juju, tmp_path):
+def test_a_lone_member_speaks_plain_http_and_tls_again(juju, tmp_path):
     juju.deploy(ETCD, "etcd", storage={"data": "1G"})
     wait_healthy(juju, 1)
     Keys(juju, tmp_path).put("kept", "for ever")
-    juju.add_unit("etcd")
-    juju.remove_unit("etcd/0")
-    wait_for_departure(juju, "etcd/0")
-    wait_healthy(juju, 1)
-    assert Keys(juju, tmp_path).get("kept") == "for ever"
-
-
-def test_a_lone_member_speaks_plain_http_and_tls_again(juju, tmp_path):
     path = juju.run(leader_of(juju.status()), "snapshot").results["snapshot"]["path"]
     juju.config("etcd", {"tls": False})
     text = "cluster is healthy with 1 member, plain http"

@@ -3,17 +3,15 @@
 import jubilant
 import pytest
 
-from kvclient import Client, ClientTLS, KvClientError, RequestError
+from kvclient import Client, ClientTLS, KvClientError
 from tests.integration.etcd.stories import (
     CREDENTIALS,
     WRITE_INTERVAL_S,
     Keys,
     fetch_credentials,
+    is_guarded,
     is_healthy,
     leader_of,
-    list_endpoints,
-    message_of,
-    wait_healthy,
 )
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
@@ -44,16 +42,6 @@ def as_user(juju, folder, name: str) -> ClientTLS:
     folder.mkdir()
     fetch_credentials(juju, folder, parameters={"cn": name})
     return ClientTLS(*(str(folder / file) for file in CREDENTIALS))
-
-
-def is_guarded(endpoints: list[str], tls: ClientTLS) -> bool:
-    """Whether auth is on: without it everybody may list the users."""
-    with Client(endpoints, tls=tls, timeout_s=5.0) as client:
-        try:
-            client.user_list()
-        except RequestError as error:
-            return "permission denied" in str(error)
-    return False
 
 
 def is_served(endpoint: str, tls: ClientTLS) -> bool:
@@ -112,34 +100,3 @@ def test_certificates_are_renewed_without_a_restart(juju, keys, writer):
     after = juju.exec(look, unit="etcd/1").stdout.split()
     assert after[0] != before[0]
     assert after[1] == before[1]
-
-
-def test_auth_goes_off_with_tls_and_comes_on_again(juju, keys):
-    juju.config("etcd", {"tls": False})
-    juju.wait(
-        lambda status: all(
-            message_of(unit.workload_status).endswith("plain http")
-            for unit in status.apps["etcd"].units.values()
-        ),
-        error=jubilant.any_error,
-        successes=1,
-    )
-    plain = [url.replace("https:", "http:") for url in list_endpoints(juju.status())]
-
-    def is_open() -> bool:
-        with Client(plain, timeout_s=5.0) as client:
-            client.put(b"plain", b"1")
-            client.user_list()
-            return True
-
-    wait_for(is_open, 60, "plain http serves without users")
-    juju.config("etcd", {"tls": True})
-    wait_healthy(juju, 3)
-
-    def is_on() -> bool:
-        try:
-            return keys.get("plain") == "1" and is_guarded(keys.endpoints, keys.tls)
-        except KvClientError:
-            return False
-
-    wait_for(is_on, 90, "auth is on again")

@@ -14,6 +14,7 @@ from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import (
     WRITE_INTERVAL_S,
     Keys,
+    is_guarded,
     is_healthy,
     leader_of,
     list_advertised,
@@ -158,11 +159,16 @@ def test_a_typo_costs_nothing_and_orders_nothing(juju, keys, writer):
     leader = leader_of(juju.status())
     snapshot = juju.run(leader, "snapshot").results["snapshot"]["path"]
     keys.put("after", "the snapshot")
+    look = "systemctl show -p MainPID raftkvd"
+    before = juju.exec(look, unit=leader).stdout
     juju.config("etcd", {"quota": "8T"})
+    juju.wait(lambda status: jubilant.all_blocked(status, "etcd"), successes=1)
     juju.wait(lambda status: "wrong option quota" in status.apps["etcd"].app_status.message)
     with pytest.raises(jubilant.TaskError, match="nothing was done: wrong option quota"):
         juju.run(leader, "restore", {"path": snapshot})
     juju.run(leader, "verify-snapshot", {"path": snapshot})
+    assert juju.exec(look, unit=leader).stdout == before
+    writer.wait_acknowledged(WRITES, timeout_s=30)
     juju.config("etcd", reset="quota")
     wait_healthy(juju, 3)
     assert keys.get("after") == "the snapshot"
@@ -189,6 +195,7 @@ def test_tls_is_taken_off_and_put_on_again_under_writes(juju, keys, writer):
         writer.wait_acknowledged(WRITES, timeout_s=30)
         assert writer.lost(endpoints, keys.tls) == []
     keys.endpoints = endpoints
+    wait_for(lambda: is_guarded(endpoints, keys.tls), 90, "auth is on again")
 
 
 @ONE_ENGINE
