@@ -14,6 +14,8 @@ from tests.kit.waiting import wait_for
 
 MIB = 1 << 20
 FILL_BYTES = MIB // 16
+_writer_numbers = itertools.count()
+"""Each writer has its own keys. Those of an earlier one would hide a lost write."""
 
 
 def fill(client: Client, prefix: bytes, size_mib: int) -> None:
@@ -79,6 +81,7 @@ class ContinuousWriter(threading.Thread):
         self._endpoints = list(endpoints)
         self._tls = tls
         self._interval_s = interval_s
+        self._prefix = b"writer/%d/" % next(_writer_numbers)
         self._stopping = threading.Event()
         self.acknowledged: list[tuple[float, int]] = []
         """(when, number)."""
@@ -104,7 +107,7 @@ class ContinuousWriter(threading.Thread):
                 client = Client(endpoints, tls=self._tls, timeout_s=1.0)
             number += 1
             try:
-                client.put(b"writer/%08d" % number, b"%d" % number)
+                client.put(self._prefix + b"%08d" % number, b"%d" % number)
             except KvClientError:
                 self.failures_count += 1
                 client.close()
@@ -134,5 +137,5 @@ class ContinuousWriter(threading.Thread):
         """Acknowledged numbers that a linearizable read does not find."""
         acknowledged = list(self.acknowledged)
         with Client(endpoints, tls=tls, timeout_s=10.0) as client:
-            found = {int(value) for _, value in client.get_prefix(b"writer/")}
+            found = {int(value) for _, value in client.get_prefix(self._prefix)}
         return [number for _, number in acknowledged if number not in found]

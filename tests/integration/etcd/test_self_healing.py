@@ -92,8 +92,6 @@ def writer(cluster):
         writer.stop()
     for endpoint in keys.endpoints:
         assert writer.lost([endpoint], keys.tls) == []
-    with Client(keys.endpoints, tls=keys.tls, timeout_s=20) as client:
-        client.delete_prefix("writer/")
 
 
 def test_a_changed_value_is_repaired(cluster, writer):

@@ -76,8 +76,6 @@ def writer(juju, keys):
         writer.stop()
     for endpoint in keys.endpoints:
         assert writer.lost([endpoint], keys.tls) == []
-    with Client(keys.endpoints, tls=keys.tls, timeout_s=20) as client:
-        client.delete_prefix("writer/")  # the next writer counts from 1 again
 
 
 @pytest.fixture(scope="module")
