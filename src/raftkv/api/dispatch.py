@@ -107,7 +107,12 @@ class Dispatcher:
     def _handle(self, method: Unary, batch: Batch) -> None:
         service = self.services[method.service]
         if method.takes_batch:
-            method.handler(service, batch, _refuse)  # such as ``KVService.put``
+            try:
+                method.handler(service, batch, _refuse)  # such as ``KVService.put``
+            except Exception as error:  # noqa: BLE001 - a bug fails these calls, not their connection
+                failure = to_api_error(error)
+                for call, _, _ in batch:
+                    call.fail(failure)
             return
         for call, message, _ in batch:
             try:

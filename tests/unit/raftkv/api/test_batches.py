@@ -15,6 +15,8 @@ from etcdwire.usual_txn import read_usual_txn
 from raftkv.api.access import Caller
 from raftkv.api.dispatch import Client
 from raftkv.api.services import UNARY_BY_PATH
+from raftkv.api.v3.kv import KVService
+from raftkv.api.v3.reads import RangeReader
 from raftkv.auth import policy
 from raftkv.auth.rights import Rights
 from raftkv.auth.state import AuthOp
@@ -151,3 +153,18 @@ def test_both_txn_decoders_need_the_same_permissions():
         assert is_allowed(rights, read_usual_txn(encode(request))) == verdict
         verdicts.add(verdict)
     assert verdicts == {False, True}
+
+
+@pytest.mark.parametrize("shape", Shape)
+def test_a_bug_that_hits_a_whole_batch_fails_each_call_and_is_counted(shape, monkeypatch):
+    def crash(*_):
+        raise KeyError
+
+    monkeypatch.setattr(KVService, "_write", crash)
+    monkeypatch.setattr(RangeReader, "read_linearizable", crash)
+    monkeypatch.setattr(RangeReader, "read_serializable", crash)
+    host = OneMember()
+    answers = serve_together(host, shape, [("", make_message(shape, b"k"))] * 2)
+    assert [answer.code for answer in answers] == [Code.INTERNAL] * 2
+    counter = host.api.dispatcher.counters[b"/etcdserverpb.KV/" + METHODS[shape]]
+    assert counter.failed == {Code.INTERNAL: 2}
