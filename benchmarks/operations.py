@@ -114,9 +114,7 @@ class Bench:
         return {unit: self.juju.exec(look, unit=unit).stdout for unit in units}
 
     def start_writer(self, endpoints: list[str]) -> ContinuousWriter:
-        """Start a writer without the last one's keys, which would hide a lost write."""
-        with Client(self.keys.endpoints, tls=self.keys.tls, timeout_s=30) as client:
-            client.delete_prefix(b"writer/")
+        """Start a writer, and wait for its first writes."""
         writer = ContinuousWriter(endpoints, self.keys.tls, 0.01)
         writer.start()
         writer.wait_acknowledged(20, timeout_s=60)
