@@ -32,9 +32,9 @@ def _expire_and_keep(self, oldest_tick):
 
 PLANTED = {
     "nothing-sent-again": (
-        forwarding,
+        Forwarding,
         "may_repeat",
-        lambda batch: not batch.copies_count,
+        lambda _, batch: not batch.copies_count,
         "failover",
     ),
     "newest-sent-first": (

@@ -4,7 +4,7 @@ A batch stays pending until it is applied or lost (``proposals``). Each new lead
 again: with the same bytes, in order, and before any newer one. The session table skips second copies.
 
 A leader that hands over refuses batches. They wait then, and newer ones wait behind them, until there is
-another leader or the next tick comes.
+another leader or this one accepts a probe.
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ class Forwarding:
     __slots__ = (
         "_applier",
         "_core",
+        "_is_refused",
         "_proposals",
         "_reject",
         "_settings",
@@ -86,6 +87,8 @@ class Forwarding:
         """The leader that pending batches went to."""
         self._waiting_from = 0
         """The sequence of the first batch that it refused or has not got; 0 if there is none."""
+        self._is_refused = False
+        """Whether it has refused a batch since the last attempt."""
         self.now_ms = 0
         """The time of the present step."""
 
@@ -161,10 +164,22 @@ class Forwarding:
     def tick(self) -> None:
         """Try again what waits: the leader may have given up its transfer."""
         self.follow_leader()
-        if self._waiting_from:
+        if self._is_refused:
+            self._probe()
+        elif self._waiting_from:
             self._send_from(self._waiting_from)
 
+    def _probe(self) -> None:
+        """Send only the oldest batch. It would be lost if the leader refused it and took the next."""
+        self._is_refused = False
+        for sequence, batch in self._proposals.list_from(self._waiting_from):
+            if self.may_repeat(batch):
+                self._waiting_from = sequence + 1
+                self._send(sequence, batch)
+                return
+
     def _send_from(self, first: int) -> None:
+        self._is_refused = False
         if not self._is_leader_open():
             self._waiting_from = first
             return
@@ -182,6 +197,7 @@ class Forwarding:
         if reason is not Rejection.NO_LEADER or not self.may_repeat(batch):
             self._fail(message.sequence, batch, reason, message.detail)
         elif sender == self._to:
+            self._is_refused = True
             self._waiting_from = min(self._waiting_from or message.sequence, message.sequence)
 
     def receive_forward(self, sender: MemberId, message: Forward) -> None:

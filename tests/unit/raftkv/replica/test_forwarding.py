@@ -46,6 +46,15 @@ def test_a_command_of_a_standby_never_waits_and_takes_no_other_with_it(cluster):
     assert not may_wait(EntryKind.COMMANDS, encode_as_user("root", 1, STANDBY.encode()))
 
 
+def test_one_batch_probes_a_leader_that_has_refused(cluster):
+    cluster.run("isolate 2\ntransfer 1 2\npropose 3 a\npropose 3 b\nstabilize")
+    cluster.run("tick 3\nstabilize\n" + "tick 1\nstabilize\n" * 11)
+    cluster.run("tick 3\npropose 3 c\nstabilize")
+    assert applied(cluster) == ["a"]
+    cluster.run("tick 3\nstabilize")
+    assert applied(cluster) == ["a", "b", "c"]
+
+
 def test_a_batch_that_has_failed_is_not_sent_again(cluster):
     told = cluster.run("propose 3 a\nisolate 3\ntick 3 51\nstabilize")
     assert "3 rejects a: leader changed" in told
