@@ -30,6 +30,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # tests unpack earlier releases
-      - run: sudo ./run test-long ${{ matrix.part }}
-      - if: failure()
+      - run: sudo env "PATH=$PATH" ./run test-long ${{ matrix.part }}
+      - if: always() # the log names the skipped tests
         run: cat .cache/long/*.log
