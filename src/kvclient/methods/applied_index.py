@@ -5,6 +5,7 @@ applies the later entries again. Once an alarm has ended, that member alone woul
 that all had refused.
 """
 
+import time
 from contextlib import suppress
 from typing import Final
 
@@ -14,6 +15,8 @@ from kvclient.methods.versions import read_versions
 from kvclient.releases import is_before
 
 TEMPORARY_ROLE: Final = "raftkv:alarm-disarm"
+RETRY_GAP_S: Final = 0.5
+"""etcd refuses the writes in flight at each change of roles. A client's retry must not meet the second."""
 
 
 def replays_refused_writes(client: Client) -> bool:
@@ -25,4 +28,5 @@ def save_applied_index(client: Client) -> None:
     """Add and delete a role. Unlike a key, it makes no revision or event, and no alarm refuses it."""
     with suppress(RequestError):  # it may be left over; any other refusal comes again below
         client.role_add(TEMPORARY_ROLE)
+    time.sleep(RETRY_GAP_S)
     client.role_delete(TEMPORARY_ROLE)
