@@ -47,7 +47,7 @@ def warn_release_ignored(key: bytes) -> None:
     """A caller whose ``acquire`` failed has released a lock that another thread or task holds."""
     logging.getLogger("kvclient").warning(
         "%r stays held: release() was ignored, because this caller's last acquire() failed. "
-        "To free the lock, call release() again",
+        "Call release() again only if another thread or task acquired the lock for this caller",
         key,
     )
 
