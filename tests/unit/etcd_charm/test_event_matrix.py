@@ -51,7 +51,14 @@ def three(bench, **changes) -> Case:
 def changed(bench, **engine) -> Case:
     b, state = three(bench)
     for name, value in engine.items():
+        assert hasattr(b.engine, name)
         setattr(b.engine, name, value)
+    return b, state
+
+
+def paused(bench) -> Case:
+    b, state = three(bench)
+    b.engine.store.change(paused=True)
     return b, state
 
 
@@ -165,7 +172,7 @@ STATES: dict[str, tuple[Callable[..., Case], set[str]]] = {
     "foreign data": (lambda bench: with_data(bench, DataState.FOREIGN), {"waiting"}),
     "detached": (lambda bench: with_data(bench, DataState.DETACHED), {"blocked"}),
     "unmounted": (lambda bench: with_data(bench, DataState.UNMOUNTED), {"blocked"}),
-    "paused": (lambda bench: changed(bench, is_paused=True), {"maintenance"}),
+    "paused": (paused, {"maintenance"}),
     "disk full": (lambda bench: changed(bench, disk=Disk(10 << 30, 1 << 20)), {"blocked"}),
     "nothing installed": (lambda bench: changed(bench, lacks="run juju attach-…"), {"blocked"}),
     "refused": (lambda bench: changed(bench, refusal="no leader"), {"active", "waiting"}),

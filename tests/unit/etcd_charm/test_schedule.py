@@ -33,10 +33,12 @@ def fire(b, state, job=Job.SCHEDULED_SNAPSHOT):
         return manager.run()
 
 
-def scheduled(bench, **engine):
+def scheduled(bench, *, is_paused=False, **engine):
     b = bench()
     state = change(b.found(), config={"snapshot-schedule": "daily"})
+    b.engine.store.change(paused=is_paused)
     for name, value in engine.items():
+        assert hasattr(b.engine, name)
         setattr(b.engine, name, value)
     state = fire(b, state)
     return b, b.run(b.context.on.update_status(), state)

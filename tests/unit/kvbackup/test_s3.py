@@ -302,8 +302,8 @@ def test_what_is_encrypted_lies_there_unreadable_and_comes_back(archive):
         back = io.BytesIO()
         get_file(store, snapshot_id, back, KEY)
         assert back.getvalue() == content
-        for key in ("", "another key of 16"):
-            with pytest.raises(BackupError, match=r"enc is encrypted.* option snapshot-key"):
+        for key, option in (("", "snapshot-key"), ("another key of 16", "old-snapshot-keys")):
+            with pytest.raises(BackupError, match=f"enc is encrypted.* option {option}"):
                 get_file(store, snapshot_id, io.BytesIO(), key)
         (path,) = objects
         objects[path] = kept[:-1]

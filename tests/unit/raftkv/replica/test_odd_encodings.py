@@ -10,7 +10,7 @@ import pytest
 
 from etcdwire import errors
 from etcdwire import messages as m
-from etcdwire.protobuf import DEPTH_MAX, DecodeError, Message
+from etcdwire.protobuf import DEPTH_MAX, Message
 from raftkv.api.access import Caller
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.relays import Gathering
@@ -18,10 +18,12 @@ from raftkv.store.txn import NESTING_MAX
 from raftkv.values import Index
 from tests.kit.odd_encodings import encode_oddly, hide_nesting
 from tests.kit.one_member import METHODS, OneMember, new_machine
+from tests.unit.raftkv.api.test_batches import Shape, serve_together
 
 KEYS = (b"", b"a", b"a", b"b", b"b", b"\x12", b"k" * 127, b"k" * 128)
 VALUES = (b"", b"v", b"v", b"v" * 128, b"v" * 3000)
 GATHERED = {"Put": f.PUTS, "Range": f.RANGES, "Txn": f.TXNS}
+SHAPES = {"Put": Shape.PUT, "Range": Shape.READ, "Txn": Shape.TXN}
 
 
 class Pair(OneMember):
@@ -60,20 +62,23 @@ def draw_request(chance: random.Random, depth: int = 0) -> tuple[str, Message]:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_what_one_accepts_all_read_alike(seed: int) -> None:
-    chance, member = random.Random(seed), Pair()
+    chance, member, behind_worker = random.Random(seed), Pair(), Pair()
     link = SimpleNamespace(touch=lambda: None)
     gathering = Gathering(cast(Any, link), cast(Any, SimpleNamespace(max_txn_ops=128)))
     for _ in range(3000):
         name, request = draw_request(chance)
         data = encode_oddly(request, chance)
         applied = member.applied_index
-        try:
-            is_accepted = member.call_bytes(METHODS[name], data, Caller()).error is None
-        except DecodeError:
-            is_accepted = False
+        answer = member.call_bytes(METHODS[name], data, Caller())
+        if answer.error is not None and answer.error.code == errors.Code.INTERNAL:
+            assert "unmarshalling" in answer.error.message, (name, data)
             assert member.applied_index == applied, "it was refused before the log"
         if name in GATHERED and gathering.take(GATHERED[name], 1, 1, 1, data):
-            assert is_accepted, (name, data)
+            relayed = serve_together(behind_worker, SHAPES[name], [("", data)])
+            assert relayed == [answer.error or answer.body], (name, data)
+        else:
+            behind_worker.call_bytes(METHODS[name], data, Caller())
+        assert behind_worker.machine.chain == member.machine.chain, (name, data)
     assert member.machine.kv.revision > 500
 
 
