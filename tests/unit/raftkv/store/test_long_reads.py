@@ -71,10 +71,10 @@ def test_a_range_under_way_survives_what_the_store_does(
         elif chance.random() < 0.1 and member.machine.kv.compact_revision < revision:
             command = encode_compact(revision)
         member.apply((Index(number), Term(1), [command]))
-        former = member.machine.kv
+        former = member.machine.kv.index
         if chance.random() < 0.5:
             member.run(chance.choice((0.05, 1)), batches_left=chance.randrange(2))
-        was_moved_under_readings |= bool(readings) and former is not member.machine.kv
+        was_moved_under_readings |= bool(readings) and former is not member.machine.kv.index
         if len(readings) < 3:
             readings.append(Reading(member, chance))
         readings = [reading for reading in readings if not reading.step()]
