@@ -57,11 +57,11 @@ class FixedBook(Book):
         return self.time
 
     @contextmanager
-    def change(self) -> Iterator[Records]:
+    def change(self, *, quiet: bool = False) -> Iterator[Records]:
         """All or nothing, without a journal."""
         before = copy.deepcopy(self.records) if self._depth == 0 else None
         try:
-            with super().change() as records:
+            with super().change(quiet=quiet) as records:
                 yield records
         except BaseException:
             if before is not None:
