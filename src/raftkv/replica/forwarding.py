@@ -4,7 +4,7 @@ A batch stays pending until it is applied or lost (``proposals``). Each new lead
 again: with the same bytes, in order, and before any newer one. The session table skips second copies.
 
 A leader that hands over refuses batches. They wait then, and newer ones wait behind them, until there is
-another leader or this one accepts a probe.
+another leader or this one does not refuse a probe.
 """
 
 from __future__ import annotations
