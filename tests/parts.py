@@ -28,7 +28,7 @@ SPEED = (
 """Tests with time limits. They run one after the other, and need an otherwise idle machine."""
 
 DEFAULT_ONLY = "integration/etcd/test_three_units"
-"""It has no longer form, so a part would only repeat it."""
+"""It is the same in both suites, so a part would only repeat it."""
 
 PARTS = {
     "speed": SPEED,
