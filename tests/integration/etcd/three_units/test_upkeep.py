@@ -9,6 +9,7 @@ import re
 import jubilant
 import pytest
 
+from kvclient import Client
 from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import (
@@ -162,7 +163,9 @@ def test_a_typo_costs_nothing_and_orders_nothing(juju, keys, writer):
     look = "systemctl show -p MainPID raftkvd"
     before = juju.exec(look, unit=leader).stdout
     juju.config("etcd", {"quota": "8T"})
-    juju.wait(lambda status: jubilant.all_blocked(status, "etcd"), successes=1)
+    status = juju.wait(lambda status: jubilant.all_blocked(status, "etcd"), successes=1)
+    for unit in status.apps["etcd"].units.values():
+        assert "wrong option quota" in unit.workload_status.message
     juju.wait(lambda status: "wrong option quota" in status.apps["etcd"].app_status.message)
     with pytest.raises(jubilant.TaskError, match="nothing was done: wrong option quota"):
         juju.run(leader, "restore", {"path": snapshot})
@@ -194,6 +197,9 @@ def test_tls_is_taken_off_and_put_on_again_under_writes(juju, keys, writer):
         writer.use_endpoints(endpoints)
         writer.wait_acknowledged(WRITES, timeout_s=30)
         assert writer.lost(endpoints, keys.tls) == []
+        if not tls:
+            with Client(endpoints, timeout_s=20) as client:
+                assert "root" in client.user_list(), "auth is off, so anyone may list the users"
     keys.endpoints = endpoints
     wait_for(lambda: is_guarded(endpoints, keys.tls), 90, "auth is on again")
 
