@@ -13,7 +13,7 @@ from etcdwire.errors import Code
 from etcdwire.http import frames as f
 from kvclient import Client, Unavailable
 from kvclient.aio import AsyncClient
-from kvclient.connections import connection
+from kvclient.connections import connection, failover
 from tests.kit.strict_server import Line, StrictServer
 
 
@@ -127,7 +127,12 @@ def test_an_answer_that_is_no_refusal_lets_no_write_be_sent_again(
 
 
 @either
-def test_who_always_refuses_is_asked_at_a_measured_pace_until_the_time_is_over(put: Put) -> None:
+def test_who_always_refuses_is_asked_at_a_measured_pace_until_the_time_is_over(
+    put: Put, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The time must end in a pause: a write that is in flight at the deadline is ambiguous.
+    monkeypatch.setattr(failover, "ROUND_PAUSE_S", 20 * failover.ROUND_PAUSE_S)
+
     def behave(line: Line, stream_id: int) -> None:
         line.reset(stream_id, f.REFUSED_STREAM)
 
@@ -135,9 +140,9 @@ def test_who_always_refuses_is_asked_at_a_measured_pace_until_the_time_is_over(p
         StrictServer(behave) as server,
         pytest.raises(Unavailable, match="no more calls") as caught,
     ):
-        put(server.url, 0.5)
+        put(server.url, 2.0)
     assert not caught.value.is_ambiguous
-    assert 2 < len(server.calls) <= 20
+    assert len(server.calls) == 4, "two rounds, each with one immediate retry"
 
 
 def test_a_server_that_left_while_nobody_asked_costs_no_write(
