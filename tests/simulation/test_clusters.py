@@ -27,14 +27,14 @@ _REGRESSIONS = [
     if line and not line.startswith("#")
 ]
 FOUND_BY = {
-    "ack-before-fsync": 1,
+    "ack-before-fsync": 7,
     "age-counted-in-ticks": 2,
     "apply-out-of-order": 1,
     "cache-believed-after-a-failed-sync": 20,
     "commit-beyond-match": 3,
     "comparisons-read-locally": 1,
     "duplicates-applied": 3,
-    "expiry-ends-a-later-lease": 63,
+    "expiry-ends-a-later-lease": 45,
     "failed-sync-retried": 5,
     "follower-read-before-own-commit": 99,
     "lease-revoked-by-a-deposed-leader": 2,
@@ -42,8 +42,8 @@ FOUND_BY = {
     "new-leader-gives-leases-no-time": 1,
     "read-before-own-commit": 3,
     "read-confirmed-by-any-follower": 140,
-    "read-waits-for-a-removed-voter": 8,
-    "read-without-quorum": 1,
+    "read-waits-for-a-removed-voter": 2,
+    "read-without-quorum": 18,
     "removed-voter-counted": 13,
     "sessions-not-in-snapshot": 1,
     "snapshot-forgets-configuration": 2,
