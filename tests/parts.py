@@ -66,28 +66,40 @@ PARTS = {
 LONG_ONLY = (
     *SPEED,
     "compatibility/*",
+    "conformance/raftkvctl/test_same_as_etcdctl",
     *_charm("cluster_view compiled_engine networks"),
     "integration/clients/test_http_clients",
+    "integration/localjuju/plain/test_interleavings",
     "integration/localjuju/plain/test_killed_agent",
     "integration/localjuju/test_faults",
     "integration/localjuju/test_foreign",
     "integration/localjuju/test_jubilant",
     "integration/localjuju/test_machines",
+    "integration/localjuju/test_model",
     "integration/kvclient/test_behind_nginx",
     "integration/kvclient/test_cancelled_locks",
     "integration/kvclient/test_forks",
     "integration/kvclient/test_interrupted_waits",
     "integration/stores/*",
+    "simulation/charm/test_dead_members",
+    "simulation/charm/test_lost_records",
     "simulation/charm/test_troubles",
+    "simulation/charm/test_unattended_year",
+    "simulation/promotions/test_cases",
+    "simulation/test_diagnoses",
+    "simulation/test_links",
+    "simulation/test_repository_model",
+    "simulation/test_restored_locks",
+    "simulation/test_shared_clock",
     "integration/etcd/three_units/*",
     *_daemon(
         """
         advertised_urls ages archive_behind_proxies archive_of_standbys archiver audit_files
         backups_under_load clocks dashboard dashboard_pictures diagnose disarmed_etcd disk_full
-        empty_first_key ended_archive file_systems force_new_cluster forced_etcd former_primary
-        grpc_proxy held_commands ignored_children impossible_states interrupted_commands
-        killed_promotions lagging_member large_stores last_voter late_times limits metrics
-        mistakes monitoring moved_voter new_voters partitions peer_links power_cut
+        empty_first_key ended_archive file_systems flipped_disk_bits force_new_cluster
+        forced_etcd former_primary grpc_proxy held_commands ignored_children impossible_states
+        interrupted_commands killed_promotions lagging_member large_stores last_voter late_times
+        limits metrics mistakes monitoring moved_voter new_voters partitions peer_links power_cut
         power_cut_of_log probes promotions_from_etcd proxy proxy_certificates restart_flags
         rights_of_laggards shared_ports slow_clients slow_snapshots special_requests standby_*
         standbys_in_circles stopped_etcd stopping testing_package transfers twin_standbys

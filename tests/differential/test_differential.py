@@ -127,6 +127,7 @@ def test_users_ask_for_everything_while_their_rights_change() -> None:
     assert {(True, "auth/role/grant"), (True, "auth/user/revoke"), (False, "kv/txn")} <= asked
 
 
+@pytest.mark.long
 def test_a_seed_always_gives_the_same_sequence() -> None:
     assert make_sequence(7, 50) == make_sequence(7, 50)
     kinds = {step.path for seed in range(20) for step in make_sequence(seed, 50)}

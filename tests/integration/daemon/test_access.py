@@ -223,6 +223,7 @@ def test_a_watch_ends_with_the_right_to_it(cluster: TlsCluster) -> None:
         answers.close()  # type: ignore[attr-defined]
 
 
+@pytest.mark.long
 def test_a_signed_token_is_good_at_every_member(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_bytes(b"a secret of some length")

@@ -354,6 +354,7 @@ def knows_times(client: Client) -> bool:
     return not unpack_moments(answer.slots)[-1].is_late
 
 
+@pytest.mark.long
 def test_history_and_revert_reach_behind_a_compaction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -383,6 +383,7 @@ def test_a_linked_file_is_searched_once(
         assert capsys.readouterr().out.count('"k"') == 1
 
 
+@pytest.mark.long
 def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:
     log = "audit.log"
     with Cluster("raftkv", tmp_path, 3) as cluster:

@@ -228,6 +228,7 @@ def test_a_storage_lists_reads_writes_and_deletes(operator):
         list(storage.read_many(small))
 
 
+@pytest.mark.long
 def test_an_encrypted_repository_restores_any_time_with_the_key_alone(operator):
     with operator.archiving():
         first = operator.archive("app/a", "secret value")

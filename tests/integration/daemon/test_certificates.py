@@ -365,6 +365,7 @@ def server_tls(server: Server) -> ClientTLS:
     return ClientTLS(str(server.servers.path), str(cert), str(key))
 
 
+@pytest.mark.long
 def test_a_cluster_that_makes_its_own_certificates(tmp_path: Path) -> None:
     ports = free_ports(6)
     urls = [f"https://127.0.0.1:{port}" for port in ports]

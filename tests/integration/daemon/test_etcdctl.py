@@ -92,6 +92,7 @@ def test_without_a_client_certificate_nothing_is_served(cluster: TlsCluster) -> 
         assert done.stdout == b""
 
 
+@pytest.mark.long
 def test_curl_over_http2_and_http1_reads_the_same(cluster: TlsCluster) -> None:
     first = cluster.endpoints.split(",")[0]
     answers = [

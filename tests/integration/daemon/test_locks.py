@@ -184,6 +184,7 @@ def test_counting_under_a_lock_loses_nothing(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("program", ["raftkvctl", "etcdctl"])
+@pytest.mark.long
 def test_command_lines_hold_locks_and_lead(cluster: Cluster, program: str) -> None:
     if shutil.which(program) is None and program == "etcdctl":
         pytest.skip("Debian's etcdctl is not here")

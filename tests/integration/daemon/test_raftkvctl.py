@@ -291,6 +291,7 @@ def test_marks_of_a_slow_cluster() -> None:
     ]
 
 
+@pytest.mark.long
 def test_exec_watch_of_v2(cluster: Cluster, running: list[Running]) -> None:
     env = environment(cluster.endpoints[0], "2")
 
@@ -339,6 +340,7 @@ def test_a_copied_directory_starts_on_its_own(tmp_path: Path) -> None:
             assert restored.get(b"kept") == b"yes"
 
 
+@pytest.mark.long
 def test_the_hash_of_a_snapshot_is_that_of_its_member(cluster: Cluster, tmp_path: Path) -> None:
     def run(*words: str) -> str:
         command = [sys.executable, "-m", "raftkvctl", *words]

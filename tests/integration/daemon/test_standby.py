@@ -107,6 +107,7 @@ def time_of(client: Client, lease: int) -> int:
     return found.granted_s if found is not None else 0
 
 
+@pytest.mark.long
 def test_users_come_along(primary: Cluster, tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("secret\n")

@@ -195,6 +195,7 @@ def test_a_key_whose_lease_has_ended_is_left_unless_it_may_do_without(
     assert state_of(client, "l/") == {b"l/free": b"1", b"l/leased": b"1"}
 
 
+@pytest.mark.long
 def test_what_others_write_during_a_revert_stays(
     cluster: Cluster, client: Client, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:

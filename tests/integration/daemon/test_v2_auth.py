@@ -110,6 +110,7 @@ def test_changes_reach_writes_on_any_member_at_once(cluster: Cluster) -> None:
         wait_for(lambda: put(other, "app:a") == 200, 5, "the old password")
 
 
+@pytest.mark.long
 def test_users_survive_a_restart(cluster: Cluster) -> None:
     for member in cluster.members:
         member.kill()

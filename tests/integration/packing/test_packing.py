@@ -145,6 +145,7 @@ def test_the_charm_lists_what_it_carries(charm: Path) -> None:
 
 
 @pytest.mark.skipif(not CLIENTS.exists(), reason="no schema here: ./run test installs it")
+@pytest.mark.long
 def test_the_list_is_of_its_schema(charm: Path) -> None:
     with zipfile.ZipFile(charm) as archive:
         sbom = archive.read("sbom.cdx.json")

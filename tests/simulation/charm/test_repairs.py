@@ -44,6 +44,7 @@ def test_replaces_the_member_after_each_kind_of_damage(deploy):
     assert not model.run_on_leader("check-consistency")
 
 
+@pytest.mark.long
 def test_keeps_one_old_copy_and_stops_after_three_repairs_in_a_week(deploy):
     model = deploy(3)
     agent = model.agents["etcd/1"]
@@ -78,6 +79,7 @@ def test_keeps_earlier_copies_if_the_new_data_differs(deploy):
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in (1, 2, 3))]
 )
+@pytest.mark.long
 def test_repairs_two_of_five_members_one_at_a_time(deploy, seed):
     model = deploy(5, seed)
     for agent in model.rng.sample(list(model.agents.values()), 2):

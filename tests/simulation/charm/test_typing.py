@@ -63,6 +63,7 @@ def test_whatever_is_typed_loses_nothing_and_is_told_truly(seed: int, tmp_path: 
 
 
 @pytest.mark.parametrize("seed", sorted({*PINNED, *range(CHARM_SEED, CHARM_SEED + SEEDS // 2)}))
+@pytest.mark.long
 def test_whatever_is_typed_beside_an_authority_all_reach_each_other(
     seed: int, tmp_path: Path
 ) -> None:

@@ -166,6 +166,7 @@ def test_every_rule_is_tried_in_both_directions():
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not here")
+@pytest.mark.long
 def test_rules_fire_and_keep_still(tmp_path):
     (tmp_path / "rules.json").write_text(json.dumps(read_rules()))
     tests = [
