@@ -52,9 +52,10 @@ def test_they_reach_the_engine_and_the_status_follows_an_alarm(engine, tmp_path)
             assert text in seen
 
         def fill() -> None:
+            """Larger values leave etcd so many free pages that the charm ends the alarm itself."""
             with Client(keys.endpoints, tls=keys.tls, timeout_s=10.0) as client:
                 for _ in range(1000):
-                    client.put(b"large", bytes(400_000))
+                    client.put(b"large", bytes(40_000))
 
         with pytest.raises(KvClientError, match="space exceeded"):
             fill()
