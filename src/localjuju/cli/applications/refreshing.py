@@ -61,7 +61,8 @@ def attach_resource(session: Session) -> int:
         app = deployment.find_application(records, name)
         charm = records.charms[app.charm]
     resources = _new_resources(session, host, app, charm, pairs(words))
-    with host.book.change():
+    with host.book.change() as records:
+        _check_still_deployed(records, app)
         app.resources |= resources
         app.resources_version += 1
     return 0
@@ -93,11 +94,18 @@ def set_charm(
     records: Records, app: Application, charm: Charm, settings: dict[str, Any], now: float
 ) -> None:
     """Have an application's units upgrade to this charm."""
+    _check_still_deployed(records, app)
     app.settings = _kept_settings(app, charm)
     app.announced_settings = None
     app.settings |= {k: deployment.convert_setting(charm, k, v) for k, v in settings.items()}
     app.charm = charm.key
     _add_new_peers(records, app, charm, now)
+
+
+def _check_still_deployed(records: Records, app: Application) -> None:
+    """An upload holds no lock, so the application's removal can finish meanwhile."""
+    if records.applications.get(app.name) is not app:
+        raise JujuError(f"application {go_quote(app.name)} not found")
 
 
 def _new_resources(

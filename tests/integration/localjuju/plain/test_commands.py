@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from localjuju.cli.applications import refreshing
 from localjuju.records.entities import Storage
 from tests.kit.plain_model import Lab
 
@@ -476,3 +477,20 @@ def test_a_resource_has_the_extension_that_the_charm_names(lab: Lab) -> None:
 def test_an_interval_that_is_none_is_refused(lab: Lab) -> None:
     refusal = lab.refused("model-config", "update-status-hook-interval=nonsense")
     assert 'invalid duration "nonsense"' in refusal
+
+
+def test_refresh_fails_if_the_application_is_removed_during_the_upload(monkeypatch):
+    store_charm = refreshing.store_charm
+
+    def remove_and_store(*arguments, **options):
+        lab("remove-application", "barge", "--force", "--destroy-storage")
+        lab.wait(lambda records: not records.applications)
+        return store_charm(*arguments, **options)
+
+    with Lab() as lab:
+        package = lab.pack(BARGE)
+        lab("deploy", package)
+        monkeypatch.setattr(refreshing, "store_charm", remove_and_store)
+        code, _, error = lab.run("refresh", "barge", "--path", package)
+        assert not lab.records.relations
+        assert (code, error) == (1, 'ERROR application "barge" not found\n')
