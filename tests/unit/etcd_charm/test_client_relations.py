@@ -600,3 +600,13 @@ def test_an_application_in_another_model_seals_its_certificate(bench):
     for _ in range(HOOKS):
         state = b.wake(state)
     assert app.read(state)["username"] == "app"
+
+
+def test_an_application_gets_a_ca_that_is_related_later(bench):
+    b, app = bench(), Requirer(1)
+    state = relate(b, b.found(), app)
+    ca = make_authority("related", now()).certificate
+    provider = testing.Relation("certificates", remote_units_data={0: {"ca": ca}})
+    state = change(state, relations={*state.relations, provider})
+    state = b.run(b.context.on.relation_changed(provider, remote_unit=0), state)
+    assert ca in app.read(state)["tls-ca"]

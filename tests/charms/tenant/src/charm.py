@@ -134,10 +134,7 @@ class TenantCharm(ops.CharmBase):
                     return answer
         return None
 
-    def _on_change(self, _event: ops.EventBase) -> None:
-        answer = self._read_answer()
-        if answer is None or not self._identity:
-            return
+    def _write_files(self, answer: ResourceProviderModel) -> ClientTLS:
         HOME.mkdir(mode=0o700, parents=True, exist_ok=True)
         files = {
             "ca.crt": answer.tls_ca or "",
@@ -147,7 +144,13 @@ class TenantCharm(ops.CharmBase):
         for name, content in files.items():
             (HOME / name).touch(mode=0o600)
             (HOME / name).write_text(content)
-        tls = ClientTLS(*(str(HOME / name) for name in files))
+        return ClientTLS(*(str(HOME / name) for name in files))
+
+    def _on_change(self, _event: ops.EventBase) -> None:
+        answer = self._read_answer()
+        if answer is None or not self._identity:
+            return
+        tls = self._write_files(answer)
         key = f"{answer.resource}{self.unit.name}"
         try:
             with Client((answer.uris or "").split(","), tls=tls, timeout_s=10.0) as client:
@@ -164,6 +167,9 @@ class TenantCharm(ops.CharmBase):
 
     def _on_collect_status(self, event: ops.CollectStatusEvent) -> None:
         answer = self._read_answer()
+        if answer is not None and self._identity:
+            # The library has just refreshed the secrets, so no secret-changed follows.
+            self._write_files(answer)
         if self._problem:
             event.add_status(ops.BlockedStatus(self._problem))
         if answer is None:
