@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from localjuju.machines.nspawn import missing_prerequisites
 from tests.kit.held_mutexes import holds_robust_mutex
 from tests.kit.sweeps import IS_LONG
-from tests.parts import DEFAULT_ONLY, PARTS, find_group, find_part, is_long_only
+from tests.parts import PARTS, find_group, find_part, is_long_only
 
 settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -102,7 +102,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         return None
     name, part = _name_of(collection_path), config.getoption("--part")
     if part is not None:
-        return find_part(name) != part or name == DEFAULT_ONLY or None
+        return find_part(name) != part or None
     return (is_long_only(name) and not IS_LONG) or None
 
 
@@ -111,9 +111,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not IS_LONG:
         config.hook.pytest_deselected(items=[i for i in items if i.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]
+        items.sort(key=lambda item: item.get_closest_marker("last_by_default") is not None)
     names = {path: _name_of(path) for path in {item.path for item in items}}
     turns = {path: [*map(name.startswith, ORDER)].index(True) for path, name in names.items()}
-    items.sort(key=lambda item: turns[item.path])
+    items.sort(key=lambda item: (turns[item.path], names[item.path]))
     groups = {path: pytest.mark.xdist_group(find_group(name)) for path, name in names.items()}
     problem = _machines_problem()
     for item in items:

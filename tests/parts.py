@@ -27,15 +27,12 @@ SPEED = (
 )
 """Tests with time limits. They run one after the other, and need an otherwise idle machine."""
 
-DEFAULT_ONLY = "integration/etcd/test_three_units"
-"""It is the same in both suites, so a part would only repeat it."""
-
 PARTS = {
     "speed": SPEED,
     "compatibility-charm": ("compatibility/test_actions",),
     "compatibility": ("compatibility/*",),
     "compiled": _charm("compiled_engine"),
-    "charm-life": _charm("life consumers authorities lone_members turns"),
+    "charm-life": _charm("life consumers authorities lone_members three_units turns"),
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
     "charm-upgrades": _charm("upgrades first_release adoption"),

@@ -2,6 +2,9 @@
 
 The tests are one story on one model. A client writes throughout, and no acknowledged write may be lost.
 From the refresh on, members have a worker process, as they do on more than two cores.
+
+Each unit's news runs a hook on every other unit. To save time, the default suite runs the steps with relations
+last, on the one unit that is left. The long part `charm-life` keeps this file's order.
 """
 
 import json
@@ -62,6 +65,11 @@ def keys(juju, release, tmp_path_factory):
 
 
 @pytest.fixture
+def size(keys):
+    return len(keys.endpoints)
+
+
+@pytest.fixture
 def writer(juju, keys):
     """Writes while a test runs; afterwards every member must have all that was acknowledged."""
     writer = ContinuousWriter(keys.endpoints, keys.tls, WRITE_INTERVAL_S)
@@ -80,7 +88,8 @@ def writer(juju, keys):
 
 @pytest.fixture(scope="module")
 def bucket(juju, keys, tmp_path_factory):
-    address = find_own_address(juju.status().apps["etcd"].units["etcd/0"].public_address)
+    unit, *_ = juju.status().apps["etcd"].units.values()
+    address = find_own_address(unit.public_address)
     with serve_bucket(address, tmp_path_factory.mktemp("bucket")) as server:
         yield server
 
@@ -112,7 +121,8 @@ def test_the_data_is_on_the_attached_storage_and_keys_are_private(juju, keys):
     assert "PRIVATE KEY" not in juju.cli("show-unit", "etcd/1")
 
 
-def test_every_endpoint_is_related(juju, keys, bucket, tmp_path):
+@pytest.mark.last_by_default
+def test_every_endpoint_is_related(juju, size, bucket, tmp_path):
     juju.deploy(pack_agent(tmp_path), "agent")
     machine = None
     for name, charm in NEIGHBOURS.items():
@@ -137,12 +147,13 @@ def test_every_endpoint_is_related(juju, keys, bucket, tmp_path):
 
     def is_served(status):
         tenant = status.apps["tenant"].units["tenant/0"].workload_status.message
-        is_ready = jubilant.all_active(status, "app") and "3 endpoint(s)" in tenant
-        return is_ready and is_healthy(status, 3) and jubilant.all_agents_idle(status)
+        is_ready = jubilant.all_active(status, "app") and f"{size} endpoint(s)" in tenant
+        return is_ready and is_healthy(status, size) and jubilant.all_agents_idle(status)
 
     juju.wait(is_served, error=jubilant.any_error)
 
 
+@pytest.mark.last_by_default
 def test_the_tls_provider_signs_the_servers(juju, keys, tmp_path_factory):
     def is_signed(status):
         look = "openssl x509 -noout -issuer -in /etc/etcd/tls/server.crt"
@@ -154,6 +165,7 @@ def test_the_tls_provider_signs_the_servers(juju, keys, tmp_path_factory):
     assert keys.put("signed", "yes")
 
 
+@pytest.mark.last_by_default
 def test_related_applications_use_the_cluster(juju, keys, tmp_path):
     wait_for(lambda: keys.get("consumers/app/0") is not None, 60, "the application writes")
 
@@ -171,8 +183,9 @@ def test_related_applications_use_the_cluster(juju, keys, tmp_path):
             client.get("consumers/app/0")
 
 
+@pytest.mark.last_by_default
 def test_the_monitoring_agent_finds_the_metrics(juju, keys):
-    unit = "etcd/0"
+    unit = min(juju.status().apps["etcd"].units)
     (agent,) = juju.status().apps["etcd"].units[unit].subordinates
     (relation,) = json.loads(juju.cli("show-unit", agent, "--format", "json"))[agent][
         "relation-info"
@@ -185,22 +198,25 @@ def test_the_monitoring_agent_finds_the_metrics(juju, keys):
     assert "\netcd_charm_certificate_expiry_timestamp_seconds " in pages[1].stdout
 
 
-def test_a_removed_relation_revokes_its_access(juju, keys):
+@pytest.mark.last_by_default
+def test_a_removed_relation_revokes_its_access(juju, size):
     juju.remove_application("app", "tenant", "agent")
     juju.wait(lambda status: not {"app", "tenant", "agent"} & set(status.apps), successes=1)
-    leader = leader_of(wait_settled(juju, 3))
+    leader = leader_of(wait_settled(juju, size))
     lines = juju.run(leader, "list-certificates").results["output"].splitlines()
     assert {line.split()[-1] for line in lines if line.startswith("db-app-")} == {"revoked"}
 
 
-def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys):
+@pytest.mark.last_by_default
+def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys, size):
     leader = leader_of(juju.status())
     assert "id" in juju.run(leader, "snapshot").results["snapshot"]
     good = keys.put("kept", "after the snapshot")
     mistake = keys.put("kept", "by mistake")
     juju.wait(lambda _: reaches(juju, leader, mistake), successes=1)
-    assert juju.run(leader, "restore", {"revision": good}).results["restore"]["state"] == "started"
-    wait_settled(juju, 3)
+    state = juju.run(leader, "restore", {"revision": good}).results["restore"]["state"]
+    assert state == ("restored" if size == 1 else "started")
+    wait_settled(juju, size)
     assert keys.get("kept") == "after the snapshot"
     assert keys.put("restored", "yes") > mistake, "revisions never go back"
     juju.remove_relation("etcd:s3-parameters", "s3-integrator")
