@@ -263,7 +263,6 @@ def test_a_flipped_bit_in_a_row_without_a_checksum_is_damage(tmp_path, name):
 
 
 @pytest.mark.parametrize("rows_in_memory", [None, pytest.param("20", marks=pytest.mark.long)])
-@pytest.mark.long
 def test_a_rollback_and_the_next_upgrade_raise_no_alarm(tmp_path, monkeypatch, rows_in_memory):
     if rows_in_memory:
         monkeypatch.setenv("ROWS_IN_MEMORY", rows_in_memory)

@@ -79,7 +79,6 @@ def test_keeps_earlier_copies_if_the_new_data_differs(deploy):
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in (1, 2, 3))]
 )
-@pytest.mark.long
 def test_repairs_two_of_five_members_one_at_a_time(deploy, seed):
     model = deploy(5, seed)
     for agent in model.rng.sample(list(model.agents.values()), 2):
