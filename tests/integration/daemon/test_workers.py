@@ -186,7 +186,7 @@ def test_modules_in_the_working_directory_are_not_run(
         (here / f"{name}.py").write_text("raise SystemExit('a file of the operator')")
     script = tmp_path / "raftkvd"
     script.write_text("import runpy; runpy.run_module('raftkv', run_name='__main__')")
-    monkeypatch.setattr(servers, "command_of", lambda _: [sys.executable, str(script)])
+    monkeypatch.setattr(servers, "command_of", lambda *_: [sys.executable, str(script)])
     monkeypatch.chdir(here)
     with Cluster("raftkv", tmp_path, flags=["--workers=1"]) as cluster, cluster.client() as client:
         client.put(b"a", b"a value")
