@@ -20,14 +20,17 @@ from tests.kit.servers import ROOT
 
 SEEDS = 100
 DAEMON_TESTS = """
-    access archive audit_log call_endings certificates damage deadlines failed_syncs failover faults
+    access archive audit_log call_endings certificates damage deadlines failover faults
     formats histories leases locks lost_disks restore space standby
 """
 SUITES = {
     "conformance": ["tests/conformance/api/test_api.py", "-k", "raftkv or workers"],
     "differential": ["tests/differential"],
     "daemon": [f"tests/integration/daemon/test_{name}.py" for name in DAEMON_TESTS.split()],
+    "failed-syncs": ["tests/integration/daemon/test_failed_syncs.py"],
 }
+LONG_SUITES = {"conformance", "failed-syncs"}
+"""In their default form, the first does not run both with and without workers, and the second has no test."""
 
 
 @pytest.fixture(scope="module")
@@ -51,8 +54,7 @@ def test_version_names_the_build(engine):
 
 @pytest.mark.parametrize("suite", SUITES)
 def test_suite_passes(engine, suite, tmp_path):
-    """Only the long form of the conformance cases runs both with and without workers."""
-    long = "1" if suite == "conformance" else ""
+    long = "1" if suite in LONG_SUITES else ""
     environment = {**os.environ, "ENGINE_SOURCES": str(engine), "RAFTKV_LONG": long}
     options = ["-q", "-n2", "--dist=loadgroup", f"--basetemp={tmp_path}"]
     command = [sys.executable, "-m", "pytest", *options, *SUITES[suite]]
