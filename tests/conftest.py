@@ -26,6 +26,7 @@ for _name in [name for name in os.environ if name.startswith("AWS_")]:
     del os.environ[_name]
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # no test may ask a cloud for its role
 os.environ.pop("PYTHONUNBUFFERED", None)  # it would hide a line that a program holds back
+gc.set_threshold(20_000)  # with Python 3.11's 700, collections take 5% of the unit tests' time
 
 SHOWN_LINES = 30
 """Of a failure, at once: its end, where the exception stands."""
@@ -49,11 +50,11 @@ def _free_disk(
 ) -> Iterator[None]:
     """Remove the data of a module's shared members: each has preallocated 80 MB."""
     base, failures = tmp_path_factory.getbasetemp(), request.session.testsfailed
-    before = set(base.iterdir())
+    before = set(os.listdir(base))  # noqa: PTH208 - thousands of paths are slow to hash
     yield
     if request.session.testsfailed == failures:
-        for folder in set(base.iterdir()) - before:
-            for data in list(folder.glob("*/member")):
+        for name in set(os.listdir(base)) - before:  # noqa: PTH208 - as above
+            for data in list((base / name).glob("*/member")):
                 shutil.rmtree(data, ignore_errors=True)
 
 
