@@ -29,6 +29,8 @@ class Standstills(threading.Thread):
 
     def run(self) -> None:
         """Beat until ``stop``."""
+        with self._lock:
+            self._beat_s = self._clock()  # the member's start was no standstill
         while not self._is_over.wait(BEAT_S):
             self.beat()
 

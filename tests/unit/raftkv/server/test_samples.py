@@ -179,6 +179,16 @@ def test_a_standstill_counts_for_two_samples_whichever_thread_wakes_first(wakes_
     assert found == [0, 3 + BEAT_S, 3 + BEAT_S, 0]
 
 
+def test_a_slow_start_is_no_standstill():
+    times = [0.0]
+    standstills = Standstills(lambda: times[-1])
+    times.append(3.0)
+    standstills.start()
+    standstills.stop()
+    standstills.join()
+    assert standstills.take_longest_s() == 0
+
+
 @pytest.mark.parametrize(
     ("syncs_ms", "open_s", "still_s", "noted_ms"),
     [
