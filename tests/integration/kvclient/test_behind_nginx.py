@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import grp
 import os
+import pwd
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -21,6 +23,7 @@ from tests.kit.waiting import wait_for
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin")
 pytestmark = pytest.mark.skipif(NGINX is None, reason="nginx is not here")
 CONFIGURATION = """
+user nobody {group};
 pid {directory}/pid;
 error_log {directory}/errors;
 events {{ }}
@@ -51,7 +54,11 @@ def nginx(directory: Path, member: str, settings: str = "") -> Iterator[str]:
     """The URL of one that passes calls on to a member."""
     assert NGINX is not None
     (port,) = free_ports(1)
-    text = CONFIGURATION.format(directory=directory, port=port, member=member, settings=settings)
+    # A build for another system may default to a group that does not exist here.
+    group = grp.getgrgid(pwd.getpwnam("nobody").pw_gid).gr_name
+    text = CONFIGURATION.format(
+        directory=directory, port=port, member=member, settings=settings, group=group
+    )
     (directory / "nginx.conf").write_text(text)
     process = subprocess.Popen(
         [NGINX, "-p", directory, "-c", "nginx.conf", "-e", "errors", "-g", "daemon off;"]
