@@ -120,7 +120,8 @@ def test_a_slow_transfer_does_not_make_the_file_grow(tmp_path: Path) -> None:
 
 def test_what_is_written_during_a_transfer_follows_from_files(tmp_path: Path) -> None:
     """Memory holds 256 MiB of it. Without the rest, the state would have to be sent once more."""
-    with one_behind(tmp_path, 24, MIB) as (cluster, behind):
+    transfer_s = 96  # enough for a busy machine to write that much
+    with one_behind(tmp_path, 24, 24 * MIB // transfer_s) as (cluster, behind):
         leader = cluster.members[0]
         behind.start()
         wait_for(lambda: received_bytes(cluster, behind) > 0, 30, "it has begun")
@@ -134,6 +135,7 @@ def test_what_is_written_during_a_transfer_follows_from_files(tmp_path: Path) ->
             wait_for(is_trimmed, 60, "memory does not hold all that follows")
             assert incoming(cluster, behind), "the transfer is over already"
             revision = client.status().revision
+        wait_for(lambda: "installed snapshot" in behind.log.read_text(), transfer_s, "it has come")
         cluster.wait_healthy()
         assert hash_at(behind, revision) == hash_at(leader, revision)
         log = (tmp_path / "m0.log").read_text()
