@@ -36,3 +36,9 @@ def test_an_unknown_part_is_refused(words):
     done = subprocess.run([RUN, "test-long", *words], capture_output=True, text=True, check=False)
     assert done.returncode == 1
     assert f"unknown part: {words[-1]}; --list" in done.stderr
+
+
+def test_a_path_goes_to_pytest():
+    path = Path(__file__).resolve().relative_to(RUN.parent)
+    listed = subprocess.check_output([RUN, "test-long", path, "--collect-only", "-q"], text=True)
+    assert f"{path}::test_a_path_goes_to_pytest" in listed
