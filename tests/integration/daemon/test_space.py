@@ -30,7 +30,8 @@ def test_deleting_and_compacting_is_enough(tmp_path: Path) -> None:
         v2 = Server(cluster.endpoints[0])
         form = "application/x-www-form-urlencoded"
         overfill(client)
-        wait_for(client.alarm_list, 10, "the alarm")
+        # Each member raises its own alarm. A late one could follow the end of the first.
+        wait_for(lambda: len(client.alarm_list()) == 3, 10, "every member's alarm")
         with pytest.raises(RequestError, match="database space exceeded"):
             client.put(b"x", b"y")
         status, _, body = v2.ask("PUT", "/v2/keys/x", b"value=1", form)
