@@ -23,7 +23,7 @@ def choose_step(shown_ms: int, measured_ms: int) -> int:
         step_ms = LEAST_STEP_MS
         while step_ms < measured_ms:
             step_ms *= 2
-    if step_ms > shown_ms or step_ms * SHRINK_FACTOR <= shown_ms:
+    if step_ms > shown_ms or measured_ms * SHRINK_FACTOR <= shown_ms:
         return step_ms
     return shown_ms
 

@@ -8,6 +8,7 @@ Each member is asked over one connection: on a busy machine the handshakes are w
 """
 
 import socket
+import struct
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -43,6 +44,8 @@ QUORUM_KEY = b"\0"
 """Read only to learn whether a quorum answers; it never exists."""
 RECENT_MS = 30_000
 """A member takes a sample of itself every five seconds."""
+_TCP_INFO = struct.Struct("=68xI")
+"""Linux's `struct tcp_info` up to `tcpi_rtt`, which is in microseconds."""
 PROBES_MAX = 32
 """Threads for asking members in parallel; a cluster has at most seven voters or so."""
 OWN_WORDS = (
@@ -313,12 +316,16 @@ def list_reached(urls: Sequence[str]) -> frozenset[str]:
 
 
 def measure(url: str) -> int:
-    """Return how long a connection to a member takes, in milliseconds rounded up; 0 for none."""
+    """Return the round trip to a member in milliseconds, rounded up; 0 if it takes no connection.
+
+    The kernel times the handshake. Our own clock would also count waits for DNS and for the CPU.
+    """
     parts = urlsplit(url)
-    began_s = time.monotonic()
     try:
         address = (parts.hostname or "", parts.port or 0)
-        with socket.create_connection(address, timeout=CONNECT_S):
-            return int((time.monotonic() - began_s) * 1000) + 1
+        with socket.create_connection(address, timeout=CONNECT_S) as connection:
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
     except OSError:
         return 0
+    round_trip_us: int = _TCP_INFO.unpack(info)[0]
+    return round_trip_us // 1000 + 1
