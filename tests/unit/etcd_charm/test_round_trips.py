@@ -13,7 +13,7 @@ def test_a_slow_hook_is_not_a_slow_network(monkeypatch):
     resolve = socket.getaddrinfo
 
     def resolve_slowly(*arguments):
-        time.sleep(DELAY_MS / 1000)
+        time.sleep(DELAY_MS / 1000)  # the injected fault
         return resolve(*arguments)
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve_slowly)
