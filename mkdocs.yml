@@ -71,6 +71,7 @@ nav:
       - docs/how-to/run-raftkvd-without-juju.md
       - docs/how-to/back-up-without-juju.md
       - docs/how-to/recover-without-juju.md
+      - docs/how-to/change-addresses-without-juju.md
   - Reference:
       - docs/reference/actions.md
       - docs/reference/configuration.md

@@ -4,6 +4,8 @@ data-dir: /var/lib/raftkv
 listen-client-urls: https://@ADDRESS@:2379
 advertise-client-urls: https://@ADDRESS@:2379
 listen-peer-urls: https://@ADDRESS@:2380
+# Create this file only when members' addresses have changed.
+peer-urls-file: /etc/raftkv/peer-urls
 
 # These apply only to the first start.
 initial-advertise-peer-urls: https://@ADDRESS@:2380

@@ -138,6 +138,7 @@ class OneMember:
         self.advertised_urls = ("http://c",)
         self.pending_count = 0
         self.is_learner = False
+        self.withdrawal = ""
         self.was_recently_leaderless = False
         self.is_full = self.is_disk_full = False
         self.log_syncs_count = 0

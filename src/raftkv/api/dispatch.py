@@ -29,6 +29,7 @@ from raftkv.api.measures.counters import MethodCounter, Outcome, TimedOutcome
 from raftkv.api.services import Barrier, Streamed, Unary
 from raftkv.api.settings import Limits
 from raftkv.api.turns import Turns
+from raftkv.api.v3.snapshot import SnapshotStream
 from raftkv.replica.state.machine import Machine
 from raftkv.values import NO_MEMBER
 
@@ -78,6 +79,7 @@ class Dispatcher:
     counters: dict[bytes, MethodCounter]
     _streams: WeakSet[OutStream] = field(default_factory=WeakSet)
     _streams_needing_leader: WeakSet[OutStream] = field(default_factory=WeakSet)
+    _snapshots: WeakSet[OutStream] = field(default_factory=WeakSet)
     _is_stopped: bool = False
 
     def count(self, path: bytes, size_bytes: int = 0) -> Outcome:
@@ -141,10 +143,10 @@ class Dispatcher:
     ) -> OpenCall | None:
         """Start a streaming call; None if it has ended already."""
         self.turns.client = client.client_id
-        if self._is_stopped:
+        if self._is_stopped or (self.consensus.withdrawal and method.open is not SnapshotStream):
             stream.finish(STOPPED)
             return None
-        self._streams.add(stream)
+        (self._snapshots if method.open is SnapshotStream else self._streams).add(stream)
         if _requires_leader(metadata):
             if self.consensus.leader_id == NO_MEMBER:
                 stream.finish(NO_LEADER)
@@ -178,6 +180,10 @@ class Dispatcher:
     def stop(self) -> None:
         """End all streams with an error that sends their clients to another member."""
         self._is_stopped = True
+        for stream in [*self._streams, *self._snapshots]:
+            stream.finish(STOPPED)
+
+    def end_streams_except_snapshots(self) -> None:
         for stream in list(self._streams):
             stream.finish(STOPPED)
 

@@ -24,6 +24,8 @@ class Consensus(Protocol):
     cluster_id: ClusterId
     member_id: MemberId
     status: ReplicaViews
+    withdrawal: str
+    """Why this member takes no part in Raft until it restarts; empty while it does."""
 
     @property
     def term(self) -> Term: ...

@@ -46,6 +46,11 @@ class SimpleLogins:
         return self.machine.tokens.user_of(token, self.monotonic_ms())
 
     def issue(self, name: str, credential_revision: int, answer: Callable[[object], None]) -> None:
+        if self.consensus.withdrawal:  # the token is valid only here
+            token = f"{self.new_text()}.{self.consensus.status.applied_index}"
+            self.machine.tokens.assign(token, name)
+            answer(token)
+            return
         command = encode_login(name, credential_revision, self.new_text())
         self.consensus.propose(command, OnResult(answer, as_error(answer)))
 

@@ -88,7 +88,8 @@ def build_api(
     lease = LeaseService(consensus, machine, proposer, barrier, authorizer, headers, standby,
                          settings.lease_ttl_min_s, new_lease_id)
     changes = AuthChanges(proposer, scheduler)
-    auth = AuthService(machine, changes, barrier, headers, logins, passwords, scheduler, cost)
+    auth = AuthService(consensus, machine, changes, barrier, headers, logins, passwords,
+                       scheduler, cost)
     cluster = ClusterService(consensus, barrier, headers, peers, settings, now_ms)
     maintenance = MaintenanceService(consensus, machine, backend, proposer, barrier, authorizer,
                                      headers, standby, scheduler, limits)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import mmap
 import os
 import time
 from collections.abc import Iterable, Iterator
@@ -18,10 +19,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
+from raftkv.anchors import Anchor
 from raftkv.backend import schema
 from raftkv.backend.checksums import Checksums, Corrections
 from raftkv.backend.directory import DATA, forget_lock, prepare, release
 from raftkv.backend.errors import CorruptionError, NoSpaceError, OverwrittenError, StorageError
+from raftkv.backend.file_format import META_PAGES
 from raftkv.backend.schema import Table
 from raftkv.backend.truncation import demand_whole
 from raftkv.disk_answers import RESERVE_BYTES, has_room, is_at, says_full
@@ -39,6 +42,8 @@ _NO_LOCK_FILE: Final = "(no reader locks)"
 _COMMIT_GAP_S: Final = 0.05
 """A commit is in the data file a moment before it is in the lock file."""
 _FORMAT_MAX: Final = 255
+_META_BYTES: Final = META_PAGES * min(mmap.PAGESIZE, 32 << 10)
+"""The start of the data file, which only a commit changes."""
 _DAMAGE: Final = lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError
 
 if TYPE_CHECKING:
@@ -50,6 +55,9 @@ RowWrite = tuple[Table, bytes, bytes | None]
 
 class Environment:
     """An open backend directory."""
+
+    anchor: Anchor
+    """Of the data file; a read-only environment has none."""
 
     def __init__(
         self,
@@ -89,9 +97,12 @@ class Environment:
                 self._open(readonly=readonly, readahead=readahead, lock=not readonly)
             if not readonly:
                 self._witness = os.open(directory / DATA, os.O_RDONLY | os.O_CLOEXEC)
+                self.anchor = Anchor(self._witness, directory / DATA)
             self._tables = {Table.META: self._env.open_db(b"meta", create=not readonly)}
             self._check_format(readonly=readonly)  # before anything is created
             self._open_tables(create=not readonly)
+            if not readonly:
+                self.anchor.expect_present(0, _META_BYTES)
             if not readonly and not is_copy:
                 with contextlib.closing(self.view()) as view:
                     self._committed_checksums = Checksums.read(view)
@@ -258,7 +269,7 @@ class Environment:
                 return True
             if _SHORT_WRITE not in str(error):
                 return False
-            if not has_room(self.directory, NEARLY_FULL_BYTES):
+            if self.anchor.find_change() or not has_room(self.directory, NEARLY_FULL_BYTES):
                 return True
             # Another file may have filled the disk for a moment. But twice in a row it is broken.
             was_short, self._was_short = self._was_short, True
@@ -322,7 +333,11 @@ class Environment:
         try:
             self._store_checksums(write)
             self._write = None
-            write.commit()
+            self.anchor.forget()
+            try:
+                write.commit()
+            finally:
+                self.anchor.expect_present(0, _META_BYTES)
             self._env.sync(True)  # metasync is off: this makes the meta page durable too
             self._was_short = False
         except lmdb.Error as error:
@@ -345,9 +360,15 @@ class Environment:
     def size_bytes(self) -> int:
         """Size of the data file."""
         try:
+            if self._witness >= 0:
+                return os.fstat(self._witness).st_size
             return (self.directory / DATA).stat().st_size
         except OSError:
             return 0
+
+    def link_into(self, directory: Path) -> None:
+        """Let other processes read the data file through a directory, even if it was deleted."""
+        (directory / DATA).symlink_to(f"/proc/{Path('/proc/self').readlink()}/fd/{self._witness}")
 
     def is_in_place(self) -> bool:
         """Whether its directory still has the data file that is written."""
@@ -425,6 +446,7 @@ class Environment:
 
     def _close_witness(self) -> None:
         if self._witness >= 0:
+            self.anchor.release()
             os.close(self._witness)
             self._witness = -1
 

@@ -121,5 +121,7 @@ class Twin:
 
     def abandon(self) -> None:
         """Give up: the original goes on as if nothing had been."""
+        is_ours = self._environment.is_in_place()
         self._environment.close()
-        remove(self.directory)
+        if is_ours:
+            remove(self.directory)

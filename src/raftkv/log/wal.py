@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Protocol
 
 from etcdwire.data_classes import changeable, frozen
+from raftkv.anchors import Anchor
 from raftkv.disk_answers import is_at, says_full
 from raftkv.log import limits
 from raftkv.log.errors import Corruption, LogInUse, NoSpaceError, StorageError
@@ -51,6 +52,8 @@ _SMALL_SEGMENTS_BYTES = (4 << 20, 256 << 10)
 _RECORD_BYTES_MAX = 64
 """What a record needs in addition to an entry's data, at most."""
 _UNFINISHED = ".unfinished"
+_MARK_BYTES = 64
+"""So much of a write tells this log from another one: it includes a checksum."""
 
 
 class LogWrite(Protocol):
@@ -128,6 +131,9 @@ class WalContents:
 
 class Wal:
     """An open log. Make one with :meth:`create` or :meth:`open`."""
+
+    anchor: Anchor
+    """Of the segment that is being written."""
 
     def __init__(
         self, directory: Path, metadata: Metadata, segment_bytes: int, lock_descriptor: int
@@ -207,6 +213,9 @@ class Wal:
         torn_bytes = contents.repaired_bytes
         wal._allocated = repair_tail(wal._descriptor, last.end, torn_bytes, segment_bytes)
         os.lseek(wal._descriptor, last.end, os.SEEK_SET)
+        wal.anchor = Anchor(wal._descriptor, path)
+        begin = last.records[-2].end
+        wal.anchor.expect_present(begin, min(_MARK_BYTES, last.end - begin))
         wal._number = last.head.number
         wal._offset = last.end
         wal._writer = RecordWriter(last.records[-1].crc, last.end)
@@ -219,6 +228,7 @@ class Wal:
 
     def close(self) -> None:
         """Release files and lock. Does not sync: unsynced writes were never promised."""
+        self.anchor.release()
         for descriptor in (self._descriptor, self._lock):
             if descriptor >= 0:
                 os.close(descriptor)
@@ -358,6 +368,7 @@ class Wal:
                 self._fail("write", error)
             os.lseek(self._descriptor, self._offset, os.SEEK_SET)
             raise NoSpaceError(f"{self._directory}: no space for {len(data)} bytes") from error
+        self.anchor.expect(self._offset, bytes(data[:_MARK_BYTES]))
         self._offset += len(data)
         self.written_bytes += len(data)
 
@@ -369,7 +380,7 @@ class Wal:
         if self._writer.synced < self._offset:
             self.sync()
         self._check_in_place()
-        previous = self._descriptor
+        previous, anchor = self._descriptor, self.anchor
         for size_bytes in (self._segment_bytes, *_SMALL_SEGMENTS_BYTES):
             try:
                 self._begin_segment(self._number + 1, min(size_bytes, self._segment_bytes))
@@ -377,6 +388,7 @@ class Wal:
                 if not says_full(error):
                     self._fail("new segment", error)
                 continue
+            anchor.release()
             os.close(previous)
             return
         raise NoSpaceError(f"{self._directory}: no space for a new segment")
@@ -390,6 +402,8 @@ class Wal:
         writer.add_hard_state(self._hard_state, ends_write=True)
         first = writer.take()
         self._descriptor = create_segment(self._directory, number, size_bytes, first)
+        self.anchor = Anchor(self._descriptor, self._directory / segment_name(number))
+        self.anchor.expect(0, bytes(first))
         writer.synced = len(first)
         self._writer = writer
         self._number = number

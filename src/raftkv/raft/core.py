@@ -144,6 +144,10 @@ class RaftCore:
         state.election_elapsed = max(state.election_elapsed, state.settings.election_ticks)
         state.timeout_ticks = state.election_elapsed + left
 
+    def forget_leader(self) -> None:
+        """Neither lead nor follow a leader."""
+        self._follow(self.state.term, NO_MEMBER)
+
     def finish_writes(self, sequence: int) -> None:
         """All writes up to ``sequence`` are on disk: keep the promises that waited for them."""
         state = self.state

@@ -270,6 +270,14 @@ class Replica:
         """Who still waits for a command when this member stops: the others may yet apply it."""
         return Rejected(self._proposals.drain(), Rejection.LEADER_CHANGED)
 
+    def withdraw(self) -> Rejected:
+        """Forget the leader, and return the waiters of all but proposals. No step may follow."""
+        self._core.forget_leader()
+        reads = self._drop_rounds(self._reads.drain())
+        transfers = self._transfers.expire(self._tick + 2 * self._settings.election_ticks + 1)
+        waiters = [*reads, *self._leases.drain(), *transfers]
+        return Rejected(waiters, Rejection.NO_LEADER, is_proposal=False)
+
     def _reject_pending(self) -> None:
         reads = self._drop_rounds(self._reads.drain())
         self._reject(self._proposals.drain(), Rejection.REMOVED)

@@ -25,7 +25,8 @@ from raftkv.server.disks.owners import naming_owner
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
 from raftkv.server.disks.space import make_room
 from raftkv.server.member import LocalMember, build_member
-from raftkv.server.peers.links import PeerConnection, PeerConnections
+from raftkv.server.peers.accepted import PeerConnection, PeerConnections
+from raftkv.server.peers.url_file import PeerUrlsFile
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.garbage import start_collecting
 from raftkv.server.process.notify import StartProgress, notify_systemd, start_logging
@@ -130,6 +131,7 @@ class _Daemon:
         self._audit_log: AuditLog | None = None
         self._workers: Workers | None = None
         self._progress = StartProgress()
+        self._url_file = PeerUrlsFile(config.peer_urls_file)
 
     def run(self) -> int:
         """Check, open, serve, stop."""
@@ -154,7 +156,7 @@ class _Daemon:
 
     def _open(self) -> tuple[Opened, Contexts, Sequence[Bound], list[Member]]:
         """Check flags, files and what the cluster knows; the last result is a joiner's peers."""
-        config = self._config
+        config, moved = self._config, self._url_file.urls
         data_dir.move_restored_log(config)
         is_restart = data_dir.has_member(config)
         if not is_restart:
@@ -171,21 +173,21 @@ class _Daemon:
         known: list[Member] = []
         if not is_restart:
             if config.is_new_cluster:
-                check_not_seen(config, contexts.dial)
+                check_not_seen(config, contexts.dial, moved)
                 check_not_called(config, bound, contexts.members)
                 data_dir.found_cluster(config)
             else:
                 data_dir.make_data_dir(config)
-                cluster_id, member_id, known = ask_members(config, contexts.dial)
+                cluster_id, member_id, known = ask_members(config, contexts.dial, moved)
                 data_dir.create_files(config, cluster_id, member_id, ())
         remove_leftovers(data_dir.paths(config)[0])
         make_room(data_dir.paths(config))
         gc.disable()  # what is loaded now stays; see ``garbage``
         opened = data_dir.open_files(config, self._progress)
         if config.force_new_cluster:
-            force(opened, contexts.dial)
+            force(opened, contexts.dial, moved)
         elif is_restart:
-            check_restart(config, opened, contexts.dial)
+            check_restart(config, opened, contexts.dial, moved)
         return opened, contexts, bound, known
 
     async def _serve(
@@ -198,8 +200,9 @@ class _Daemon:
     ) -> None:
         self._loop = loop
         self._member = member = build_member(
-            self._config, opened, loop, contexts.dial, known, self._audit_log, self._stop_now
-        )
+            self._config, opened, loop, contexts.dial, known, self._url_file, self._audit_log,
+            self._stop_now,
+        )  # fmt: skip
         if self._audit_log is not None:
             self._audit_log.start()
             loop.add_signal_handler(signal.SIGHUP, self._audit_log.reopen)
@@ -234,8 +237,7 @@ class _Daemon:
         )
         if self._config.advertise_client:
             _LOG.info("dashboard: %s/dashboard", self._config.advertise_client[0])
-        notify_systemd("STATUS=waiting for a leader")
-        member.start()
+        member.start(self._withdraw)
         start_collecting()
         await self._stopped.wait()
         member.stop()
@@ -349,6 +351,14 @@ class _Daemon:
 
     # --- stopping ---------------------------------------------------------------------------
 
+    def _withdraw(self) -> None:
+        """The files have moved. With the peer port closed, the others elect a leader at once."""
+        for listener in self._listeners:
+            if listener.plane == "peer":
+                listener.close()
+        self._peers.close()
+        self._member.withdraw()
+
     def _stop_gracefully(self) -> None:
         """SIGTERM: no new connections, leadership handed over, requests under way answered."""
         if self._is_stopping:
@@ -386,7 +396,7 @@ class _Daemon:
             self._loop.call_later(0.02, self._wait_drained)
 
     def _stop_now(self, reason: str, exit_code: int) -> None:
-        """The member cannot or may not go on."""
+        """The member cannot or may not go on. Only a removal has the exit code 0."""
         if exit_code:  # also while it stops already
             _LOG.error("%s", reason)
             logging.shutdown()
@@ -395,6 +405,7 @@ class _Daemon:
             return
         self._is_stopping = True
         _LOG.warning("stopping: %s", reason)
+        self._member.systemd.announce_final("removed from the cluster")
         # Those who asked for the removal still get their answer.
         self._loop.call_later(1.0, self._drain)
 

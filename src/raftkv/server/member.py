@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import secrets
 import ssl
 import time
@@ -11,6 +12,8 @@ from functools import partial
 from typing import Final
 
 from etcdwire.data_classes import frozen
+from etcdwire.errors import Code, RequestError
+from raftkv.anchors import OVERWRITTEN
 from raftkv.api.catch_ups import CatchUps
 from raftkv.api.interfaces import Consensus
 from raftkv.api.known_passwords import KnownPasswords
@@ -37,9 +40,11 @@ from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
 from raftkv.server.peers.cluster_clock import ClusterClock
 from raftkv.server.peers.disk_query import is_disk_full
 from raftkv.server.peers.peers import Peers
+from raftkv.server.peers.url_file import PeerUrlsFile
 from raftkv.server.periodic.alarms import AlarmUpkeep
 from raftkv.server.periodic.compactor import Compactor
 from raftkv.server.periodic.leader_check import LeaderCheck
+from raftkv.server.periodic.own_urls import OwnUrls
 from raftkv.server.periodic.quota import Quota
 from raftkv.server.periodic.scrub import Scrubber
 from raftkv.server.periodic.slow_disk import SlowDisk, leave_slow_disk
@@ -55,6 +60,16 @@ from raftkv.server.startup.readiness import Readiness
 from raftkv.values import Member
 
 SAMPLES_FILE: Final = "samples"
+_MOVED_REMEDY: Final = (
+    "This member takes no part in its cluster until it restarts. It may hold the only copy of recent "
+    "writes, so run `raftkvctl snapshot save` against it first. Then stop it, put the files that it "
+    "should use in place, and start it"
+)
+_OVERWRITTEN_REMEDY: Final = (
+    "This member has lost its data, and takes no part in its cluster. Stop it. Then replace it, or "
+    "restore a snapshot into an empty directory"
+)
+_LOG: Final = logging.getLogger("raftkv")
 
 
 @frozen
@@ -71,12 +86,30 @@ class LocalMember:
     scheduler: Scheduler
     threads: Sequence[BackgroundThread]
     tasks: PeriodicTasks
+    systemd: SystemdStatus
 
-    def start(self) -> None:
+    def start(self, on_files_moved: Callable[[], None]) -> None:
         self.peers.follow_membership()
-        self.store.start()
+        self.store.start(on_files_moved)
         self.tasks.start()
         self.recorder.start()
+
+    def withdraw(self) -> None:
+        """The files have moved: promise nothing more, but keep the data available for a snapshot."""
+        reason = f"files moved: {self.store.watch.change}"
+        remedy = _OVERWRITTEN_REMEDY if self.store.files.is_overwritten() else _MOVED_REMEDY
+        # A copy over the log may reach the database next.
+        if remedy == _OVERWRITTEN_REMEDY or reason.endswith(OVERWRITTEN):
+            refusal = RequestError(Code.FAILED_PRECONDITION, f"raftkv: {reason}")
+            self.api.dispatcher.machine.kv.refusal = refusal
+        _LOG.error("%s. %s", reason, remedy)
+        self.tasks.keep_only(self.driver.tick, self.driver.check_disk_space, self.systemd.update)
+        self.recorder.may_write = False
+        self.standby.stop()
+        self.peers.close()
+        self.driver.withdraw(reason)
+        self.api.dispatcher.end_streams_except_snapshots()
+        self.systemd.announce_final(reason)
 
     def stop(self) -> None:
         """Take no more turns. Call it on the event loop."""
@@ -98,26 +131,23 @@ class LocalMember:
 # fmt: off
 def build_member(
     config: Config, opened: Opened, loop: asyncio.AbstractEventLoop,
-    peer_context: ssl.SSLContext | None, known_peers: Sequence[Member],
+    peer_context: ssl.SSLContext | None, known_peers: Sequence[Member], url_file: PeerUrlsFile,
     audit_log: AuditLog | None, stop_process: Callable[[str, int], None],
 ) -> LocalMember:
     """``stop_process`` takes a reason and an exit code."""
     machine, metrics, folder = opened.machine, make_metrics(config, opened), data_dir.paths(config)[0]
     machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)
     hashing = BackgroundThread(loop)
-    reading, searching, writing = (BackgroundThread(loop, may_hang=True) for _ in range(3))
+    reading, searching, polling = (BackgroundThread(loop, may_hang=True) for _ in range(3))
     turns, catch_ups = Turns(loop.call_soon), CatchUps(loop.call_soon)
     scheduler = Scheduler(loop.call_later, turns, catch_ups, hashing, reading, searching)
 
-    def list_needed_revisions(compacted: int) -> list[int]:
-        watched = api.watch.list_needed_revisions(compacted)
-        return watched + api.standby.change_readers.list_needed(compacted)
-
     driver = Driver(config, opened, make_replica(config, opened), loop, metrics, stop_process)
-    clock = ClusterClock(driver, ClockNote(folder, writing.submit), opened)
     store = MemberStore(driver, opened, driver.status, driver.note_persisted)
-    peers = Peers(driver, driver.status, store, clock, known_peers, peer_context)
-    quota = Quota(config, driver, machine, store, peers, catch_ups, list_needed_revisions)
+    writing = BackgroundThread(loop, may_hang=True, may_run=store.watch.is_in_place)
+    clock = ClusterClock(driver, ClockNote(folder, writing.submit), opened)
+    peers = Peers(driver, driver.status, store, clock, known_peers, peer_context, url_file)
+    quota = Quota(config, driver, machine, store, peers, catch_ups, lambda at: _list_needed_revisions(api, at))
     peers.on_history_note = quota.receive_note
     readiness = Readiness(driver, config.name, tuple(config.advertise_client))
     role = StandbyRole(driver, machine, config.follow.endpoints)
@@ -136,7 +166,7 @@ def build_member(
         now_ms=clock.now_ms, new_lease_id=_make_id,
     )
     subscribers = Subscribers(machine, api.watch.streams, api.lock.observers, api.http.v2.keys.waits)
-    systemd = SystemdStatus(machine)
+    systemd = SystemdStatus(machine, readiness, peers.snapshots.describe_incoming)
     driver.connect(store, peers, standby, subscribers, api.auditor, systemd.announce_ready)
 
     beat_ms, alarms = config.heartbeat_ms, AlarmUpkeep(driver, machine, store, admission, quota, config.quota_bytes)
@@ -154,12 +184,14 @@ def build_member(
         (beat_ms, systemd.update),
         (TELL_TIME_MS, peers.share_time),
         (1000, driver.check_disk_space),
+        (1000, partial(url_file.poll, polling, peers.follow_membership)),
+        (1000, OwnUrls(driver, peers, config.name).tick),
         (1000, partial(leave_slow_disk, SlowDisk(config.election_ms), driver, peers, metrics)),
         (5000, partial(_expire_tokens, machine)),
         (max(config.progress_ms, beat_ms), api.watch.notify_progress),
     ))
-    threads = hashing, reading, searching, writing
-    return LocalMember(driver, store, peers, standby, api, readiness, recorder, scheduler, threads, tasks)
+    threads = hashing, reading, searching, polling, writing
+    return LocalMember(driver, store, peers, standby, api, readiness, recorder, scheduler, threads, tasks, systemd)
 
 
 def _make_settings(config: Config) -> ApiSettings:
@@ -175,6 +207,11 @@ def _make_logins(config: Config, consensus: Consensus, machine: Machine) -> Logi
     if config.jwt is not None:
         return JwtLogins(machine, config.jwt, time.time)
     return SimpleLogins(consensus, machine, monotonic_ms, lambda: secrets.token_urlsafe(18))
+
+
+def _list_needed_revisions(api: Api, compacted: int) -> list[int]:
+    watched = api.watch.list_needed_revisions(compacted)
+    return watched + api.standby.change_readers.list_needed(compacted)
 
 
 def _expire_tokens(machine: Machine) -> None:

@@ -8,6 +8,7 @@ import urllib.request
 import pytest
 
 from kvclient import KvClientError, Unavailable
+from raftkv.backend.key_index import read_state
 from raftkv.backend.schema import Table
 from raftkv.server.disks.snapshots.writers import Writer
 from raftkv.snapshot.export import reading
@@ -196,6 +197,14 @@ def test_a_large_store_is_checked_in_the_background_and_then_at_every_start(tmp_
     with Cluster("raftkv", tmp_path) as cluster:
         (member,) = cluster.members
         fill(cluster)
+
+        def has_index():
+            with cluster.client() as client:
+                client.put(b"commit", b"")  # the index reaches the disk with the next one
+            with reading(store_of(member)) as view:
+                return read_state(view) is not None
+
+        wait_for(has_index, 20, "the store counts as large")
         member.stop()
         overwrite(store_of(member) / "data.mdb")
         for _ in range(3):

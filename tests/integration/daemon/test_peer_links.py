@@ -13,9 +13,10 @@ import pytest
 
 from raftkv.api.measures.counters import Metrics
 from raftkv.member_ids import parse_peer_urls
-from raftkv.server.peers import links
+from raftkv.server.peers import accepted as peer_port
+from raftkv.server.peers.accepted import PeerConnection, PeerConnections
 from raftkv.server.peers.introductions import MAGIC
-from raftkv.server.peers.links import PeerConnection, PeerConnections, PeerLink, hello
+from raftkv.server.peers.links import PeerLink, hello
 from raftkv.values import MemberId, Membership
 
 
@@ -207,7 +208,7 @@ async def is_dropped_after(beginning: bytes) -> bool:
     connection.connection_made(transport)
     connection.data_received(beginning)
     is_up = asyncio.Event()
-    asyncio.get_running_loop().call_later(2 * links.INTRODUCTION_TIMEOUT_S, is_up.set)
+    asyncio.get_running_loop().call_later(2 * peer_port.INTRODUCTION_TIMEOUT_S, is_up.set)
     await is_up.wait()
     return bool(transport.abort.called or transport.close.called)
 
@@ -215,7 +216,7 @@ async def is_dropped_after(beginning: bytes) -> bool:
 def test_a_caller_that_does_not_end_its_introduction_is_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(links, "INTRODUCTION_TIMEOUT_S", 0.001)
+    monkeypatch.setattr(peer_port, "INTRODUCTION_TIMEOUT_S", 0.001)
     whole = hello("messages", host_with(list), MemberId(1))
     for size in (0, 1, len(MAGIC), len(whole) - 1):
         assert asyncio.run(is_dropped_after(whole[:size]))

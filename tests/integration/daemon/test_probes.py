@@ -13,6 +13,7 @@ import pytest
 
 from raftkvctl.__main__ import run
 from tests.conformance.api.runner import Server
+from tests.kit.notify_socket import hearing, list_statuses
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
@@ -115,3 +116,16 @@ def test_without_a_leader_a_member_is_alive_and_not_ready(tmp_path: Path) -> Non
         assert health["health"] == "false"
         with cluster.client(cluster.endpoints[:1]) as client:
             assert client.get(b"k", serializable=True) is None
+
+
+def test_a_removed_member_tells_systemd_why_it_ends(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, size=3) as cluster, hearing(cluster.members[2]) as heard:
+        member = cluster.members[2]
+        member.stop()
+        member.start()
+        cluster.wait_healthy()
+        with cluster.client(cluster.endpoints[:2]) as client:
+            client.member_remove(next(m.member_id for m in client.member_list() if m.name == "m2"))
+        assert member.process is not None
+        assert member.process.wait(60) == 0
+    assert list_statuses(heard)[-1] == "removed from the cluster"

@@ -11,6 +11,7 @@ from pathlib import Path
 from kvclient import Client
 from tests.integration.daemon.test_restore import put_v2, read_v2
 from tests.integration.daemon.test_versions import hash_at
+from tests.kit.notify_socket import hearing, list_statuses
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
@@ -163,3 +164,15 @@ def test_who_restarts_in_a_large_store_gets_no_copy_of_it(tmp_path: Path) -> Non
         log = (tmp_path / "m0.log").read_text()
         assert "sending snapshot at index" not in log
         assert "what was written since index" in log
+
+
+def test_systemd_shows_the_progress_of_a_transfer(tmp_path: Path) -> None:
+    with one_behind(tmp_path, 6, 2 * MIB) as (_, behind), hearing(behind) as heard:
+        behind.start()
+        wait_for(lambda: "STATUS=serving" in heard, 30, "it has caught up")
+        statuses = list_statuses(heard)
+    percents = [int(n) for n in re.findall(r"receiving a snapshot: (\d+) %", str(statuses))]
+    assert percents == sorted(percents)
+    assert any(0 < percent < 100 for percent in percents)
+    assert statuses.index("installing a snapshot") < statuses.index("serving")
+    assert "files moved" not in behind.log.read_text()

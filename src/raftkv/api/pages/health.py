@@ -104,7 +104,8 @@ class HealthChecks:
             self.metrics.health_failures += 1
             reply.respond(503, (TEXT,), b'{"health":"false"}')
 
-        if alarms or (self.consensus.leader_id == NO_MEMBER and not is_alone):
+        lacks_leader = self.consensus.leader_id == NO_MEMBER and not is_alone
+        if alarms or lacks_leader or self.consensus.withdrawal:
             fail()
         elif is_alone:
             succeed()

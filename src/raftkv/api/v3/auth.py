@@ -14,6 +14,7 @@ from etcdwire.protobuf import decode_request, encode
 from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import Call
 from raftkv.api.headers import ResponseHeaders
+from raftkv.api.interfaces import Consensus
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import Logins
 from raftkv.api.scheduler import Scheduler
@@ -35,6 +36,7 @@ _EVERYTHING: Final = ma.Permission(ma.PermissionType.READWRITE, b"", b"\0")
 class AuthService:
     """Users, roles and logins. The dispatcher has checked the caller's level."""
 
+    consensus: Consensus
     machine: Machine
     changes: AuthChanges
     barrier: ReadBarrier
@@ -169,7 +171,16 @@ class _Login:
         self._is_cancelled = False
 
     def begin(self) -> None:
-        self._service.barrier.wait(self._check, self._call.fail)
+        self._service.barrier.wait(self._check, self._check_without_quorum)
+
+    def _check_without_quorum(self, error: ApiError) -> None:
+        """A member that has withdrawn admits those who may save its snapshot."""
+        auth = self._service.machine.auth
+        may_save = not auth.enabled or auth.has_role(self._name, ROOT)
+        if self._service.consensus.withdrawal and may_save:
+            self._check()
+        else:
+            self._call.fail(error)
 
     def _check(self) -> None:
         service, auth = self._service, self._service.machine.auth

@@ -56,6 +56,8 @@ class MaintenanceService:
             f"memberID:{member} alarm:{AlarmType.name_of(kind)} "
             for member, kind in sorted(self.machine.alarms.active)
         ]
+        if self.consensus.withdrawal:
+            problems.append(f"raftkv: {self.consensus.withdrawal}")
         problems += self._describe_standby()
         call.ok(
             encode(

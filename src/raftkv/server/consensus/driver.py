@@ -79,6 +79,7 @@ class Driver(Consensus):
         self.stop_process = stop_process
         self.cluster_id, self.member_id = opened.cluster_id, opened.member_id
         self.status = replica.views
+        self.withdrawal = ""
         self.outbox = Outbox(loop)
         self._replica, self._machine = replica, opened.machine
         self._tick_due_s, self._leaderless_at_s = math.inf, 0.0
@@ -212,6 +213,8 @@ class Driver(Consensus):
             self._leaderless_at_s = now
         self._tick_due_s = now + self.config.heartbeat_ms / 1000
         self.feed(Tick(monotonic_ms()))
+        if self.withdrawal:
+            self._refuse_queued()
         self._refuse_overdue(now)
 
     def _refuse_overdue(self, now: float) -> None:
@@ -229,8 +232,31 @@ class Driver(Consensus):
         self._is_stopping = True
         notify_rejected(self._replica.abandon_proposals())
 
+    def withdraw(self, reason: str) -> None:
+        """Take no more part in Raft. Each tick refuses the requests that have arrived."""
+        self.withdrawal = reason
+        notify_failed(self._replica.withdraw(), self.metrics)
+        self.stop()
+
+    def _refuse_queued(self) -> None:
+        _, writes = self._held.release(self._commands, self._waiters)
+        writes += [waiter for _, _, waiter in self._parked]
+        others = [*self._reads, *(question.waiter for question in self._questions)]
+        others += [
+            one.waiter
+            for one in self._inputs
+            if isinstance(one, (ProposeMembership, TransferLeadership))
+        ]
+        for queue in (self._commands, self._waiters, self._reads, self._questions, self._inputs):
+            queue.clear()
+        self._parked.clear()
+        notify_failed(Rejected(writes, Rejection.NO_LEADER), self.metrics)
+        notify_failed(Rejected(others, Rejection.NO_LEADER, is_proposal=False), self.metrics)
+
     def fail(self, error: Exception) -> None:
         """End the process, because a step is half done."""
+        if not self._store.watch.is_in_place() and self._store.files.is_overwritten():
+            return  # that is the cause, and nothing is committed any more
         _LOG.error("a step failed", exc_info=error)
         self.stop_process(f"{type(error).__name__}: {error}: files are kept as they are", 1)
 
@@ -244,7 +270,7 @@ class Driver(Consensus):
     def _turn(self) -> None:
         """Step the replica with all queued inputs, and carry out the effects."""
         self._is_scheduled = False
-        if self._is_stopping:
+        if self._is_stopping or self._store.watch.change:
             return
         inputs = self._take_inputs()
         began = time.monotonic()
@@ -328,14 +354,14 @@ class Driver(Consensus):
             self._peers.kept_log.read(read)
         for wanted in effects.send_snapshot:
             self._peers.snapshots.send(wanted)
-        if effects.install_snapshot is not None:
+        if effects.install_snapshot is not None and self._store.watch.is_in_place():
             self._install(effects.install_snapshot)
         if effects.membership_changed:
             self._peers.follow_membership()
             self._note_level()
         if effects.leadership_changed:
             self._note_leader()
-        if effects.diverged_at:
+        if effects.diverged_at and self._store.watch.is_in_place():
             self._stop_diverged(effects)
         if effects.removed:
             self._peers.leave()

@@ -39,7 +39,8 @@ class BackgroundCheck:
     def stop(self) -> None:
         if self._task is not None:
             self._task.cancel()
-        end_checks(self._files.member)
+        if self._files.watch.is_in_place():
+            end_checks(self._files.member)
 
     async def _run(self, *, is_due: bool) -> None:
         if is_due:

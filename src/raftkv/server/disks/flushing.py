@@ -128,8 +128,13 @@ class Flushing:
 
     def stop(self) -> None:
         """Hand over everything that is in memory, for the last time."""
+        if not self._is_stopping:
+            self.halt()
+            self.flush(commit=True)
+
+    def halt(self) -> None:
+        """Hand over nothing more."""
         self._is_stopping = True
-        self.flush(commit=True)
 
     def _timer(self) -> None:
         if self._is_stopping:

@@ -63,7 +63,16 @@ class MemberStore:
         self._owner, self._persisted = owner, persisted
         self._notify_fd = notify_fd = os.eventfd(0, os.EFD_NONBLOCK)
         self.log = LogThread(opened.wal, notify_fd, metrics.log_sync, metrics.log_syncs)
-        self.files = StoreFiles(opened.environment, opened.view, notify_fd, metrics.backend_commit)
+        wal = opened.wal
+        self.files = StoreFiles(
+            opened.environment,
+            opened.view,
+            notify_fd,
+            metrics.backend_commit,
+            lambda: (wal.anchor,),
+        )
+        self.watch = self.files.watch
+        self._on_moved: Callable[[], None] = lambda: None
         self.space = Space(paths(owner.config))
         self.flushing = Flushing(
             loop, self.files, replica, opened.machine, metrics, opened.boot.applied,
@@ -76,7 +85,7 @@ class MemberStore:
         every_s = owner.config.scrub_ms / 1000
         self._check = BackgroundCheck(self.files, self.snapshots, committed, every_s)
         self._is_checked = opened.is_checked
-        self.exports = Exports(self.files.member, self.snapshots)
+        self.exports = Exports(self.files.member, self.snapshots, self.watch)
         self._replica = replica
         self._entries_bytes = 0
         """Of entries that stay in memory because a full disk takes no commit, at the last look."""
@@ -89,7 +98,7 @@ class MemberStore:
         return self.files.used_bytes
 
     def probe_full_disk(self) -> bool:
-        return self.space.probe_full_disk()
+        return not self.watch.change and self.space.probe_full_disk()
 
     def export_snapshot(self, deliver: Deliver) -> Callable[[], object]:
         return self.exports.start(deliver)
@@ -106,6 +115,9 @@ class MemberStore:
     def watch_space(self) -> bool:
         """Give up the reserve if a disk is full, and retry what waits; whether it has just filled."""
         threads = [one for one in (self.log, self.files.thread) if one.is_out_of_space]
+        if (threads or self.space.is_full) and not self.watch.is_in_place():
+            self.files.thread.wake()  # a snapshot needs its commit
+            return False
         try:
             has_changed = self.space.watch(is_out_of_space=bool(threads))
         except OSError as error:
@@ -145,7 +157,12 @@ class MemberStore:
         return is_stalled and self._stall.begins_hand_over(self._entries_bytes, now_s)
 
     def disk_failed(self, error: Exception) -> None:
-        """End the process: only a restart can tell what reached the disk."""
+        """End the process: only a restart can tell what reached the disk.
+
+        A member whose files have moved goes on, because it may hold the only copy.
+        """
+        if not self.watch.is_in_place():
+            return
         if isinstance(error, CorruptionError):
             self._damaged(error)
         else:
@@ -158,8 +175,11 @@ class MemberStore:
 
     def _on_disk(self) -> None:
         os.eventfd_read(self._notify_fd)
+        if self.watch.change and not self.log.is_halted:
+            self._leave_directory()
+            self._on_moved()
         for thread in (self.log, self.files.thread):
-            if thread.failure is not None:
+            if thread.failure is not None and not self.log.is_halted:
                 self.disk_failed(thread.failure)
                 return
         finished = self.files.thread.finished
@@ -170,8 +190,18 @@ class MemberStore:
             self._owner.fail(error)
         self._persisted(self.log.persisted)
 
-    def start(self) -> None:
-        """Start threads and timer."""
+    def _leave_directory(self) -> None:
+        """Stop all work that uses paths. The open store still takes commits, for snapshots."""
+        self.log.is_halted = True
+        self._check.stop()
+        self.files.thread.abandon_twin()
+        if self.files.is_overwritten():
+            self.flushing.halt()
+
+    def start(self, on_moved: Callable[[], None]) -> None:
+        """Start threads and timer. ``on_moved`` runs once on the loop if the files move."""
+        self._on_moved = on_moved
+        self.watch.start(lambda: os.eventfd_write(self._notify_fd, 1))
         self.log.start()
         self._owner.loop.add_reader(self._notify_fd, self._on_disk)
         self.files.thread.start()
@@ -181,6 +211,9 @@ class MemberStore:
     def stop(self) -> None:
         """End who reads, write everything that is in memory, and close."""
         self._owner.loop.remove_reader(self._notify_fd)
+        self.watch.stop()
+        if not self.watch.is_in_place():
+            self._leave_directory()
         self.log.drop_kept()
         self.log.stop()
         self._check.stop()

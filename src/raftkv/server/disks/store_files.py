@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import enum
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import ApiError, Code, UnavailableError
+from raftkv.anchors import Anchor
 from raftkv.api.measures.counters import Histogram
 from raftkv.backend import schema
 from raftkv.backend.checksums import Corrections
@@ -25,6 +26,7 @@ from raftkv.backend.errors import StorageError
 from raftkv.backend.index_building import prepare_index
 from raftkv.server.disks.clean_stop import note_clean_stop
 from raftkv.server.disks.data_dir import StoreView, exchange_stores
+from raftkv.server.disks.file_watch import FileWatch
 from raftkv.server.disks.threads import INTERRUPTED, FlushBatch, FlushThread
 from raftkv.server.process.large_files import end_in_background
 from raftkv.server.process.pace import Pace
@@ -32,6 +34,7 @@ from raftkv.server.process.pace import Pace
 _LOG: Final = logging.getLogger("raftkv.store")
 _BUSY: Final = UnavailableError(Code.UNAVAILABLE, "etcdserver: defragmentation is under way")
 MOVED: Final = "the data directory was moved or replaced while the member runs"
+_MOVED: Final = UnavailableError(Code.UNAVAILABLE, f"raftkv: {MOVED}")
 Defragmented = Callable[[ApiError | None], None]
 Commit = Callable[[Callable[[], None]], None]
 """Writes all that is in memory, and calls what it is given once that is durable."""
@@ -54,7 +57,9 @@ class StoreFiles:
         view: StoreView,
         notify_fd: int,
         durations: Histogram,
+        list_other_anchors: Callable[[], Iterable[Anchor]] = tuple,
     ) -> None:
+        self.watch = FileWatch(lambda: (self._environment.anchor, *list_other_anchors()))
         self.member = environment.directory.parent
         """The member's directory: other stores take the present one's place by renaming."""
         self._environment = environment
@@ -89,15 +94,24 @@ class StoreFiles:
 
     def is_in_place(self) -> bool:
         """Whether ``directory`` has these files; it may have a restored store by now."""
-        return self._environment.is_in_place()
+        return self.watch.is_in_place() and self._environment.is_in_place()
+
+    def is_overwritten(self) -> bool:
+        """Whether another process wrote into the open data file, so that its rows are lost."""
+        return self._environment.anchor.is_overwritten()
+
+    def link_into(self, directory: Path) -> None:
+        """See ``Environment.link_into``."""
+        self._environment.link_into(directory)
 
     def close(self) -> None:
         """Finish what was submitted, and close."""
         self.thread.abandon_twin()
         self.view.view.close()  # or none of the commits that wait could use a page again
         self.thread.stop()
+        is_in_place = self.is_in_place()
         self._environment.close()
-        if self.thread.failure is None and not self.thread.is_out_of_space:
+        if is_in_place and self.thread.failure is None and not self.thread.is_out_of_space:
             note_clean_stop(self.member)
 
     # --- writing ----------------------------------------------------------------------------
@@ -173,6 +187,7 @@ class StoreFiles:
         self.view.view.close()
         self.thread.stop()
         self.thread.close()
+        self._environment.anchor.release()
         exchange_stores(self.member, directory)
         former = self._environment
         self._environment = Environment(self.directory)
@@ -198,7 +213,7 @@ class StoreFiles:
             done(_BUSY)
             return
         if not self.is_in_place():
-            done(UnavailableError(Code.UNAVAILABLE, f"raftkv: {MOVED}"))
+            done(_MOVED)
             return
         self._stage = Stage.COPYING
         self._defragmented = done
@@ -208,7 +223,7 @@ class StoreFiles:
         """The copy has every row, or there is none any more."""
         if not is_complete:
             self._stage, self._when_unread = Stage.OPEN, None
-            self._end_defragmentation(self.thread.twin_error)
+            self._end_defragmentation(_MOVED if self.watch.change else self.thread.twin_error)
         elif self._readers:
             self._when_unread = partial(self._copied, commit, is_complete=True)
         else:
@@ -222,6 +237,9 @@ class StoreFiles:
         may have every row already, but none of them for good.
         """
         if self._stage is not Stage.SWAPPING or not self.thread.has_complete_twin:
+            return
+        if not self.watch.is_in_place():
+            self.thread.abandon_twin()
             return
         before = self.size_bytes()
         self.replace(self._copy)

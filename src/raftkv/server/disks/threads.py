@@ -132,6 +132,8 @@ class LogThread(_Worker):
         self._is_kept_unwanted = False
         self._busy = threading.Lock()
         self._latest = LatestSyncs()
+        self.is_halted = False
+        """Once set, the thread touches no file again."""
 
     def write_inline(self, writes: Sequence[Persist]) -> bool:
         """Write and sync here and now, if that is cheap; whether it was done.
@@ -188,10 +190,10 @@ class LogThread(_Worker):
         """See ``_Worker.work``."""
         queue = self._queue
         with self._busy:
-            if self._is_kept_unwanted:
+            if self._is_kept_unwanted and not self.is_halted:
                 self._is_kept_unwanted = False
                 self._wal.drop_kept()
-            while queue:
+            while queue and not self.is_halted:
                 writes: list[Persist] = []
                 trim: _Trim | None = None
                 while queue:
@@ -445,6 +447,8 @@ class FlushThread(_Worker):
             self._environment.write_rows([state])
             others.append(state)
         if batch.done is not None:
+            if self._environment.anchor.is_overwritten():  # a commit would damage that copy
+                raise BackendError(f"{self._environment.directory} was overwritten")
             started = time.monotonic()
             self._environment.commit()
             self._durations.observe(time.monotonic() - started)

@@ -32,6 +32,7 @@ from raftkv.server.peers.cluster_clock import ClusterClock
 from raftkv.server.peers.kept_log import KeptLog
 from raftkv.server.peers.links import Close, Incoming, PeerLink, send_all
 from raftkv.server.peers.snapshot_traffic import SnapshotTraffic
+from raftkv.server.peers.url_file import PeerUrlsFile, add_urls
 from raftkv.server.settings.config import Config
 from raftkv.values import NO_MEMBER, ClusterId, Index, Member, MemberId, Membership, Term
 
@@ -92,6 +93,7 @@ class Peers:
         clock: ClusterClock,
         known: Sequence[Member],
         context: ssl.SSLContext | None,
+        url_file: PeerUrlsFile,
     ) -> None:
         """``known``: the members at a join; the beginning of the log may lack some."""
         self.cluster_id = owner.cluster_id
@@ -99,6 +101,8 @@ class Peers:
         self.metrics = owner.metrics
         self.peer_context = context
         self.feed = owner.feed
+        self.url_file = url_file
+        self._is_closed = False
         self._owner = owner
         self._replica = replica
         self._store = store
@@ -106,8 +110,8 @@ class Peers:
         self.on_history_note: Callable[[MemberId, HistoryNote], None] = lambda *_: None
         self._known = {member.member_id: member for member in known}
         self._told: dict[MemberId, tuple[str, ...]] = {}
-        self._far: set[MemberId] = set()
         """Where callers say that they can be reached."""
+        self._far: set[MemberId] = set()
         self._changed_at = replica.applied_index
         """The membership has not changed since this index."""
         self._links: dict[MemberId, PeerLink] = {}
@@ -139,11 +143,13 @@ class Peers:
         A member that was away may not know its leader, or only a former address of it. It learns of
         both from the log, but it has to answer the leader first.
         """
+        if self._is_closed:
+            return
         self._changed_at = self.applied_index
         members = {i: m for i, m in self._known.items() if not self.is_removed(i)}
         members.update(self.membership.members)
         self._told = {i: urls for i, urls in self._told.items() if not self.is_removed(i)}
-        wanted = {i: m.peer_urls for i, m in members.items()}
+        wanted = {i: add_urls(m, self.url_file.urls).peer_urls for i, m in members.items()}
         for member_id, told in self._told.items():
             known = wanted.get(member_id, ())
             wanted[member_id] = known + tuple(url for url in told if url not in known)
@@ -161,7 +167,7 @@ class Peers:
         for member_id, urls in wanted.items():
             link_now = self._links.get(member_id)
             if link_now is not None:
-                link_now.urls = urls
+                link_now.use_urls(urls)
                 link_now.follow_own_urls()
             elif urls:
                 self._links[member_id] = PeerLink(
@@ -235,6 +241,7 @@ class Peers:
 
     def close(self) -> None:
         """Close every link, and stop snapshots on their way."""
+        self._is_closed = True
         self.snapshots.close()
         self.kept_log.close()
         for link in self._links.values():
@@ -267,8 +274,9 @@ class Peers:
     # --- from peers (links.PeerHost) --------------------------------------------------------
 
     def peer_member(self, member_id: MemberId) -> Member | None:
-        """A member, as far as it is known."""
-        return self.membership.members.get(member_id) or self._known.get(member_id)
+        """A member, as far as it is known, with its URLs from ``--peer-urls-file`` too."""
+        member = self.membership.members.get(member_id) or self._known.get(member_id)
+        return None if member is None else add_urls(member, self.url_file.urls)
 
     def is_removed(self, member_id: MemberId) -> bool:
         """Whether this id may never come back."""

@@ -229,6 +229,13 @@ class SnapshotTraffic:
         self._incoming = [one for one in self._incoming if one.path.exists()] + [incoming]
         return incoming
 
+    def describe_incoming(self) -> str:
+        """Say how far the latest snapshot for this member has come; empty if none is under way."""
+        if self._unpacking.locked():
+            return "installing a snapshot"
+        percent = self._incoming[-1].percent if self._incoming else None
+        return "" if percent is None else f"receiving a snapshot: {percent} %"
+
     def _received(self, incoming: IncomingSnapshot, answer: Callable[[bool], None]) -> None:
         self._start(self._unpack(incoming, answer))
 

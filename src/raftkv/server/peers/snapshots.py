@@ -170,10 +170,19 @@ class IncomingSnapshot:
             self._take_front(named)
         self._file = self.path.open("ab")
         self._unwritten_bytes = 0
-        size_bytes = int(named.get("size", 0))
-        if self._file.tell() > size_bytes:
+        self._size_bytes = int(named.get("size", 0))
+        if self._file.tell() > self._size_bytes:
             self._file.truncate(0)
+            self._file.seek(0)
+        self._received_bytes = self._file.tell()
         self.path.chmod(0o600)
+
+    @property
+    def percent(self) -> int | None:
+        """How much has arrived; None once the transfer has ended."""
+        if self._file.closed:
+            return None
+        return self._received_bytes * 100 // self._size_bytes if self._size_bytes else 0
 
     @property
     def offset(self) -> int | None:
@@ -191,6 +200,7 @@ class IncomingSnapshot:
             self._take_front(json.loads(chunk))
             return
         self._file.write(chunk)
+        self._received_bytes += len(chunk)
         self._unwritten_bytes += len(chunk)
         if self._unwritten_bytes >= limits.UNWRITTEN_BYTES:
             # This has the kernel begin to write, and does not wait. Left alone it writes half a

@@ -3,24 +3,39 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 from raftkv.replica.state.machine import Machine
-from raftkv.server.process.notify import Watchdog, describe_serving, notify_systemd
+from raftkv.replica.state.standby import describe
+from raftkv.server.process.notify import Watchdog, notify_systemd
+from raftkv.server.startup.readiness import Readiness
 
 
 class SystemdStatus:
-    """Feeds the watchdog, and reports when the cluster starts or stops taking writes."""
+    """Feeds the watchdog, and reports what the member does. The charm and the unit file read the texts."""
 
-    def __init__(self, machine: Machine) -> None:
-        self._machine, self._watchdog = machine, Watchdog()
-        self._status = describe_serving(machine.standby)
+    def __init__(
+        self, machine: Machine, readiness: Readiness, describe_transfer: Callable[[], str]
+    ) -> None:
+        self._machine, self._readiness = machine, readiness
+        self._describe_transfer = describe_transfer
+        self._watchdog = Watchdog()
+        self._status = self._final = ""
 
     def announce_ready(self) -> None:
         notify_systemd("READY=1")
-        notify_systemd(describe_serving(self._machine.standby))
+
+    def announce_final(self, status: str) -> None:
+        """Show this until the process ends."""
+        self._final = status
+        self.update()
 
     def update(self) -> None:
         self._watchdog.feed(time.monotonic())
-        if (status := describe_serving(self._machine.standby)) != self._status:
+        status = self._final or self._describe_transfer() or self._readiness.describe_wait()
+        if not status:
+            role = describe(self._machine.standby)
+            status = f"serving, {role}" if role else "serving"
+        if status != self._status:
             self._status = status
-            notify_systemd(status)
+            notify_systemd(f"STATUS={status}")

@@ -32,6 +32,9 @@ class PeriodicTasks:
     def stop(self) -> None:
         self.is_stopped = True
 
+    def keep_only(self, *tasks: Callable[[], None]) -> None:
+        self.table = [row for row in self.table if row[1] in tasks]
+
     def _run(self, interval_ms: int) -> None:
         if self.is_stopped:
             return

@@ -24,8 +24,18 @@ T = TypeVar("T")
 class BackgroundThread:
     """Runs one thing after another and brings results back to the loop."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, *, may_hang: bool = False) -> None:
-        """``may_hang``: the process ends without waiting for the work under way."""
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        may_hang: bool = False,
+        may_run: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """``may_hang``: the process ends without waiting for the work under way.
+
+        The thread asks ``may_run`` before each piece of work, and drops the piece if it may not.
+        """
+        self._may_run = may_run
         self._loop = loop
         self._may_hang = may_hang
         self._queue: SimpleQueue[Callable[[], object]] = SimpleQueue()
@@ -46,6 +56,8 @@ class BackgroundThread:
 
         def run() -> None:
             try:
+                if not self._may_run():
+                    return
                 result = work()
             except Exception:  # noqa: BLE001 - the thread has to go on with the next
                 _LOG.exception("work in the background failed")

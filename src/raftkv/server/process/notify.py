@@ -11,7 +11,6 @@ import time
 import traceback
 from typing import Final
 
-from raftkv.replica.state.standby import StandbyState, describe
 from raftkv.server.process.standard_error import QueuedHandler, print_last_line
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warn": 30, "error": 40, "panic": 50, "fatal": 50}
@@ -46,15 +45,9 @@ def notify_systemd(text: str) -> None:
         address = "\0" + address[1:]
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as notify:
-            notify.sendto(text.encode(), address)
+            notify.sendto(text.encode(errors="replace"), address)
     except OSError as error:
         _LOG.warning("cannot notify systemd: %s", error)
-
-
-def describe_serving(standby: StandbyState) -> str:
-    """Return the status of a member that serves. The charm looks when it changes (watch.sh)."""
-    special = describe(standby)
-    return f"STATUS=serving, {special}" if special else "STATUS=serving"
 
 
 class StartProgress:

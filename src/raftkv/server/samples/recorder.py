@@ -99,6 +99,7 @@ class Recorder:
         self._interval_s = interval_s
         self._recent: deque[MemberSample] = deque(maxlen=RECENT)
         self._to_write: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self.may_write = True
         self._ring: SampleRing | None = None
         self._times: RevisionTimes | None = None
         try:
@@ -158,7 +159,8 @@ class Recorder:
         warned_s = -math.inf
         while (write := self._to_write.get()) is not None:
             try:
-                write()
+                if self.may_write:
+                    write()
             except OSError as error:  # on a full disk some writes succeed: those over old slots
                 if time.monotonic() - warned_s >= WARNING_INTERVAL_S:
                     warned_s = time.monotonic()

@@ -132,6 +132,7 @@ class Config:
     enable_v2: bool
     enable_gateway: bool
     strict_reconfig: bool
+    peer_urls_file: str
     new_voters_wait: bool
     newcomer_timeout_s: int
     force_new_cluster: bool
@@ -213,12 +214,11 @@ def check(raw: RawConfig) -> Config:
     if raw.text("proxy") == "off":
         _check_advertised(raw)
     data_dir = Path(raw.text("data-dir") or f"{name}.etcd")
-    wal_dir = raw.text("wal-dir")
     mode, retention = _auto_compaction(raw)
     return Config(
         name=name,
         data_dir=data_dir,
-        wal_dir=Path(wal_dir) if wal_dir else data_dir / "member" / "wal",
+        wal_dir=Path(raw.text("wal-dir") or data_dir / "member" / "wal"),
         listen_client=listen_client + _listen(raw, "listen-client-http-urls", client),
         listen_peer=_listen(raw, "listen-peer-urls", peer),
         listen_metrics=_listen(raw, "listen-metrics-urls", client),
@@ -239,6 +239,7 @@ def check(raw: RawConfig) -> Config:
         enable_v2=raw.switch("enable-v2"),
         enable_gateway=raw.switch("enable-grpc-gateway"),
         strict_reconfig=raw.switch("strict-reconfig-check"),
+        peer_urls_file=raw.text("peer-urls-file"),
         new_voters_wait=raw.switch("new-voters-wait"),
         newcomer_timeout_s=max(int(_duration_s(raw, "new-voter-timeout")), 1),
         force_new_cluster=raw.switch("force-new-cluster"),

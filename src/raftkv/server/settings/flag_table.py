@@ -82,6 +82,11 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
             "reject membership changes that could cause a loss of quorum",
         ),
         Flag(
+            "peer-urls-file",
+            "",
+            "file with lines NAME=URL for members whose addresses have changed; reloaded when it changes",
+        ),
+        Flag(
             "new-voters-wait",
             True,
             "treat a newly added voting member as a learner until it has caught up",

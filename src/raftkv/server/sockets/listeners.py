@@ -107,6 +107,8 @@ class Listener:
 
     def close(self) -> None:
         """No new connections."""
+        if self.bound.socket.fileno() < 0:
+            return
         for serving in (self._server, self._handshakes):
             if serving is not None:
                 serving.close()

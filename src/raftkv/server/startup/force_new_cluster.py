@@ -10,6 +10,7 @@ from typing import Final
 
 from raftkv.replica.members.forcing import NotForceableError, force_alone, read_membership
 from raftkv.server.disks.data_dir import Opened
+from raftkv.server.peers.url_file import UrlsByName, add_urls
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.startup.join import fetch_members
@@ -36,7 +37,7 @@ def check_forced_first_start(config: Config) -> None:
     _LOG.warning("%s, so an empty cluster begins", problem)
 
 
-def force(opened: Opened, context: ssl.SSLContext | None) -> None:
+def force(opened: Opened, context: ssl.SSLContext | None, moved: UrlsByName) -> None:
     """Make the opened member the only one of its cluster.
 
     Asked of a member whose cluster lives, it would split the cluster in two: so it is refused
@@ -50,7 +51,9 @@ def force(opened: Opened, context: ssl.SSLContext | None) -> None:
     membership = read_membership(boot)
     others = [m for m in membership.members.values() if m.member_id != opened.member_id]
     voters = [m for m in others if not m.is_learner]
-    answering = [m for m in voters if _answers(m, opened.cluster_id, context)]
+    # One member's former URL may be another's present one: each URL counts once.
+    by_url = {_find_url(add_urls(m, moved), opened.cluster_id, context): m for m in voters}
+    answering = [m for url, m in by_url.items() if url]
     living = [f"{m.member_id:x} {m.name}" for m in answering]
     if opened.member_id in membership.voters:  # a learner makes no majority
         living.append("this member")
@@ -71,10 +74,10 @@ def force(opened: Opened, context: ssl.SSLContext | None) -> None:
     _LOG.warning("--force-new-cluster: %s; take the flag away now", done)
 
 
-def _answers(member: Member, cluster_id: ClusterId, context: ssl.SSLContext | None) -> bool:
-    """A lost member's address may be that of another cluster's by now."""
+def _find_url(member: Member, cluster_id: ClusterId, context: ssl.SSLContext | None) -> str:
+    """Return where it answers, if at all. A lost member's address may be that of another cluster's by now."""
     for url in member.peer_urls:
         with suppress(OSError, ValueError, KeyError, http.client.HTTPException):
             if fetch_members(url, context).cluster_id == cluster_id:
-                return True
-    return False
+                return url
+    return ""

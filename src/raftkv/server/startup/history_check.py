@@ -28,6 +28,7 @@ from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
 from raftkv.server.peers.introductions import read_hello
 from raftkv.server.peers.links import RECONNECT_MAX_S
+from raftkv.server.peers.url_file import UrlsByName, add_urls
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.listeners import BACKLOG, Bound
@@ -51,7 +52,7 @@ class _Asked:
     answer: Answer
 
 
-def check_not_seen(config: Config, context: ssl.SSLContext | None) -> None:
+def check_not_seen(config: Config, context: ssl.SSLContext | None, moved: UrlsByName) -> None:
     """Before founding on an empty disk: no listed peer may know that this member ran before.
 
     Raises:
@@ -59,7 +60,7 @@ def check_not_seen(config: Config, context: ssl.SSLContext | None) -> None:
     """
     founders = config.founding_members()
     mine = next(m for m in founders if m.name == config.name)
-    for asked in _ask((m for m in founders if m != mine), context):
+    for asked in _ask((add_urls(m, moved) for m in founders if m != mine), context):
         if asked.answer.cluster_id != cluster_id_of(founders):
             raise ConfigError(
                 f"{asked.url} is a member of cluster {asked.answer.cluster_id:x} already, not of "
@@ -118,7 +119,9 @@ def _hear(listener: socket.socket, tls: ssl.SSLContext | None) -> dict[str, obje
     return {}
 
 
-def check_restart(config: Config, opened: Opened, context: ssl.SSLContext | None) -> None:
+def check_restart(
+    config: Config, opened: Opened, context: ssl.SSLContext | None, moved: UrlsByName
+) -> None:
     """Before a member goes on from its directory: it must be its own, and not an old copy.
 
     Raises:
@@ -126,7 +129,7 @@ def check_restart(config: Config, opened: Opened, context: ssl.SSLContext | None
     """
     membership = read_membership(opened.boot)
     _check_own(config, opened, membership)
-    _check_not_older(opened, membership, context)
+    _check_not_older(opened, membership, context, moved)
 
 
 def _check_own(config: Config, opened: Opened, membership: Membership) -> None:
@@ -157,13 +160,13 @@ def _check_own(config: Config, opened: Opened, membership: Membership) -> None:
 
 
 def _check_not_older(
-    opened: Opened, membership: Membership, context: ssl.SSLContext | None
+    opened: Opened, membership: Membership, context: ssl.SSLContext | None, moved: UrlsByName
 ) -> None:
     """The log must hold everything that this member acknowledged."""
     boot = opened.boot
     others = [m for m in membership.members.values() if m.member_id != opened.member_id]
     last = boot.log_start + len(boot.entries)
-    for asked in _ask(others, context):
+    for asked in _ask((add_urls(m, moved) for m in others), context):
         match = asked.answer.match_indexes.get(opened.member_id, 0)
         if asked.answer.cluster_id == opened.cluster_id and match > max(last, boot.applied):
             raise NeedsRepairError(

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 from etcdwire.data_classes import frozen
 from raftkv.host_names import drop_slow_names, is_listed
 from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
+from raftkv.server.peers.url_file import UrlsByName
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
 from raftkv.values import ClusterId, Member, MemberId
@@ -26,7 +27,7 @@ _LOG: Final = logging.getLogger("raftkv.join")
 
 
 def ask_members(
-    config: Config, context: ssl.SSLContext | None
+    config: Config, context: ssl.SSLContext | None, moved: UrlsByName
 ) -> tuple[ClusterId, MemberId, list[Member]]:
     """(cluster id, this member's id, all members) as the running cluster knows them.
 
@@ -36,7 +37,10 @@ def ask_members(
         ConfigError: no member answers, or none knows this member.
     """
     others = [
-        url for name, urls in config.initial_cluster.items() for url in urls if name != config.name
+        url
+        for name, urls in config.initial_cluster.items()
+        for url in (*moved.get(name, ()), *urls)
+        if name != config.name
     ]
     if not others:
         raise ConfigError(

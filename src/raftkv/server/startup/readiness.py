@@ -44,6 +44,13 @@ class Readiness:
             self._is_reading = True
             self.consensus.read(self)
 
+    def describe_wait(self) -> str:
+        """Say what the member waits for; empty once it is ready."""
+        if self.is_ready:
+            return ""
+        has_leader = self.consensus.leader_id != NO_MEMBER
+        return "catching up with the leader" if has_leader else "waiting for a leader"
+
     def _publish(self, member: Member) -> None:
         if time.monotonic() >= self._publish_at_s:
             self._publish_at_s = time.monotonic() + PUBLISH_RETRY_S

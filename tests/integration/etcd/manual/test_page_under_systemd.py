@@ -90,6 +90,9 @@ def test_members_start_restart_and_are_backed_up(juju, tmp_path):
     machine.run("systemctl kill --signal=KILL raftkvd")
     wait_for(lambda: machine.show("NRestarts") == "1", 30, "systemd restarts the member")
     machine.wait_ready()
+    machine.run(f"kill -TERM {machine.show('MainPID')}")
+    wait_for(lambda: machine.show("NRestarts") == "2", 30, "also after a stray SIGTERM")
+    machine.wait_ready()
     machine.run("systemctl stop raftkvd")
     assert (machine.show("ActiveState"), machine.show("Result")) == ("inactive", "success")
 
@@ -107,3 +110,24 @@ def test_members_start_restart_and_are_backed_up(juju, tmp_path):
     verify = "raftkvctl snapshot verify file:///var/lib/raftkv-backup/$NAME"
     verify += " --encryption-key-file snapshot.key"
     wait_for(lambda: "Revision 3 " in machine.run(verify).stdout, 30, "the timer saves a snapshot")
+
+    others = [Machine(juju, unit) for unit in units if unit != machine.unit]
+    check_boot_without_quorum(juju, machine, others)
+    remove = "raftkvctl member remove $(raftkvctl member list | grep m3, | cut -d, -f1)"
+    wait_for(lambda: machine.run(remove).returncode == 0, 30, "the member is removed")
+    wait_for(lambda: machine.show("ActiveState") == "inactive", 30, "it stays stopped")
+    assert (
+        machine.run("journalctl -b -u raftkvd | grep -c 'starting member'").stdout.strip() == "1"
+    )
+
+
+def check_boot_without_quorum(juju, machine, others):
+    for other in others:
+        other.run("systemctl stop raftkvd")
+    inject(juju, "crash", machine.unit)
+    inject(juju, "start", machine.unit)
+    wait_for(lambda: machine.show("StatusText") == "waiting for a leader", 30, "it has no quorum")
+    wait_for(lambda: machine.show("ActiveState", "multi-user.target") == "active", 30, "the boot")
+    for other in others:
+        other.run("systemctl start raftkvd")
+    machine.wait_ready()

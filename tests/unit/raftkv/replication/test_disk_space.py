@@ -25,6 +25,7 @@ from raftkv.replication.settings import FollowSettings
 from raftkv.replication.state import State
 from raftkv.replication.tasks import Replication
 from raftkv.server.peers import disk_query
+from raftkv.server.peers.url_file import PeerUrlsFile
 from raftkv.values import Member, MemberId, Membership
 from tests.kit.one_member import OneMember
 from tests.unit.raftkv.replication import test_proposals
@@ -36,6 +37,7 @@ OTHERS_FULL = DiskSpace(("m2", "m3"), has_quorum=False)
 class Leader(test_proposals.Leader):
     name = "m1"
     peer_context = None
+    url_file = PeerUrlsFile("")
     is_disk_full = False
 
     @property

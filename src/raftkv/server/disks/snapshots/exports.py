@@ -6,18 +6,21 @@ import asyncio
 import hashlib
 import logging
 import os
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import ApiError, Code
 from raftkv.api.interfaces import SnapshotSource
+from raftkv.server.disks.file_watch import FileWatch
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.leftovers import EXPORT_PREFIX
 from raftkv.server.disks.snapshots.writers import WriterError
 from raftkv.server.process.large_files import end_in_background, remove
 
 CHUNK_BYTES: Final = 256 << 10
+_SCRATCH: Final = "/var/tmp"  # noqa: S108 - for a private directory; /tmp is often in memory
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 Deliver = Callable[[SnapshotSource | ApiError], None]
 
@@ -54,7 +57,8 @@ class FileSnapshot:
 class Exports:
     """All exports under way; one is written at a time."""
 
-    def __init__(self, member: Path, snapshots: SnapshotFiles) -> None:
+    def __init__(self, member: Path, snapshots: SnapshotFiles, watch: FileWatch) -> None:
+        self._watch = watch
         self._member = member
         self._snapshots = snapshots
         self._turn = asyncio.Semaphore(1)
@@ -70,19 +74,37 @@ class Exports:
 
     async def _run(self, deliver: Deliver) -> None:
         async with self._turn:
-            self._number += 1
-            target = self._member / f"{EXPORT_PREFIX}{os.getpid()}-{self._number}"
             found: SnapshotSource | ApiError
             try:
-                await self._snapshots.write("export", target)
-                found = FileSnapshot(target)
+                found = await self._export() or await self._export_moved()
             except (OSError, WriterError) as error:
                 found = ApiError(Code.UNAVAILABLE, f"raftkv: cannot write a snapshot: {error}")
-            finally:
-                remove(target)
         if isinstance(found, ApiError):
             _LOG.warning("%s", found)
         deliver(found)
+
+    async def _export(self) -> FileSnapshot | None:
+        """Write into the member's directory; None if its files have moved."""
+        if not await asyncio.to_thread(self._watch.is_in_place):
+            return None
+        self._number += 1
+        target = self._member / f"{EXPORT_PREFIX}{os.getpid()}-{self._number}"
+        try:
+            await self._snapshots.write("export", target)
+            return FileSnapshot(target)
+        except (OSError, WriterError):
+            if self._watch.is_in_place():
+                raise
+            return None
+        finally:
+            remove(target)
+
+    async def _export_moved(self) -> FileSnapshot:
+        parent = _SCRATCH if "TMPDIR" not in os.environ and os.access(_SCRATCH, os.W_OK) else None
+        with tempfile.TemporaryDirectory(prefix="raftkv-", dir=parent) as scratch:
+            target = Path(scratch) / "snapshot"
+            await self._snapshots.export_moved(target)
+            return FileSnapshot(target)
 
     def close(self) -> None:
         """Stop what is being written."""

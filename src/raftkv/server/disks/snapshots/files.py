@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -47,6 +48,8 @@ class SnapshotFiles:
         """
         while True:
             await self._await_commit()
+            if self._files.watch.change:
+                raise WriterError(MOVED)
             reading = _Reading(self._files)
             try:
                 printed = await self._writers.run(verb, self._files.directory, *targets)
@@ -65,11 +68,29 @@ class SnapshotFiles:
             for target in targets:
                 await asyncio.to_thread(target.unlink, missing_ok=True)
 
+    async def export_moved(self, target: Path) -> None:
+        """Export the open store, wherever it is now. The target's directory must be empty.
+
+        Raises:
+            WriterError, OSError: as ``write``.
+        """
+        await self._demand_own_rows()
+        await self._await_commit()
+        await asyncio.to_thread(self._files.link_into, target.parent)
+        with closing(self._files.open_view()):  # see ``_Reading``
+            await self._writers.run("export", target.parent, target)
+        await self._demand_own_rows()
+
+    async def _demand_own_rows(self) -> None:
+        if await asyncio.to_thread(self._files.is_overwritten):
+            raise WriterError("the database was overwritten: use another member, or a backup")
+
     async def _await_commit(self) -> None:
         """Wait until the files have all that is applied now.
 
         Raises:
             OSError: the disk is full, so that may never be.
+            WriterError: the store takes no more commits.
         """
         committed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._when_committed(partial(committed.set_result, None))
@@ -77,6 +98,10 @@ class SnapshotFiles:
             await asyncio.wait([committed], timeout=SPACE_EVERY_S)
             if committed.done():
                 return
+            if self._files.watch.change:
+                await self._demand_own_rows()
+            if self._files.thread.failure is not None:
+                raise WriterError(str(self._files.thread.failure))
             if self._files.thread.is_out_of_space:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 

@@ -53,7 +53,7 @@ def join(*peers: list[Row]) -> int:
             f"--initial-cluster={','.join(listed)},own={OWN_URL}",
             "--initial-cluster-state=existing",
         ]
-        return ask_members(check(flags.read(arguments, {})), None)[1]
+        return ask_members(check(flags.read(arguments, {})), None, {})[1]
 
 
 @pytest.mark.parametrize("former", [NEVER_CAME, HAS_RUN])

@@ -1,0 +1,169 @@
+"""Members come back with other addresses, and find each other through ``--peer-urls-file``."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from kvclient import Client
+from tests.kit.servers import PATIENT_S, Process, is_healthy
+from tests.kit.tls_cluster import TlsCluster
+from tests.kit.waiting import wait_for
+from tests.kit.writer import ContinuousWriter
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[TlsCluster]:
+    made = TlsCluster(tmp_path, has_plain=True)
+    with ExitStack() as stack:
+        for member in made.members:
+            member.arguments += ["--peer-urls-file", str(member.log.with_suffix(".urls"))]
+            member.start()
+            stack.callback(member.kill)
+        wait_healthy(made)
+        yield made
+    assert not any("Traceback" in member.log.read_text() for member in made.members)
+
+
+def wait_healthy(cluster: TlsCluster) -> None:
+    wait_for(lambda: all(map(is_healthy, cluster.plain_endpoints)), 20, "all members serve")
+
+
+def list_members(cluster: TlsCluster) -> dict[str, tuple[int, list[str]]]:
+    with Client(cluster.plain_endpoints, timeout_s=PATIENT_S) as client:
+        return {one.name: (one.member_id, list(one.peer_urls)) for one in client.member_list()}
+
+
+def move(member: Process, url: str = "") -> None:
+    """Kill it. Its certificate still names the former address."""
+    member.kill()
+    member.peer_url = url or member.peer_url.replace("127.0.0.1", "127.0.0.2")
+    member.arguments[member.arguments.index("--listen-peer-urls") + 1] = member.peer_url
+
+
+def tell(member: Process, named: list[Process]) -> None:
+    lines = [f"{one.name}={one.peer_url}\n" for one in named]
+    member.log.with_suffix(".urls").write_text("".join(lines) + "stranger=https://127.0.0.1:1\n")
+
+
+def rotate(cluster: TlsCluster) -> None:
+    urls = [member.peer_url for member in cluster.members]
+    for member, url in zip(cluster.members, urls[1:] + urls[:1], strict=True):
+        move(member, url)
+
+
+@pytest.mark.parametrize(
+    ("count", "former"),
+    [
+        (3, "taken"),
+        *(
+            pytest.param(*case, marks=pytest.mark.long)
+            for case in ((1, "refusing"), (2, "silent"), (3, "refusing"), (3, "silent"))
+        ),
+    ],
+)
+def test_members_keep_their_ids_and_every_write(
+    cluster: TlsCluster, count: int, former: str
+) -> None:
+    before = list_members(cluster)
+    writer = ContinuousWriter(cluster.plain_endpoints, interval_s=0.02)
+    writer.start()
+    with ExitStack() as stack:
+        stack.callback(writer.stop)
+        writer.wait_acknowledged(5, 20)
+        if former == "taken":
+            rotate(cluster)
+        for member in cluster.members[:count]:
+            if former != "taken":
+                move(member)
+            if former == "silent":
+                stack.enter_context(
+                    socket.create_server(("127.0.0.1", urlsplit(member.peer_url).port))
+                )
+            member.log.write_text("")
+            member.start()
+        for member in cluster.members:
+            wait_for(lambda m=member: "starting member" in m.log.read_text(), 20, "it runs")
+            tell(member, cluster.members)
+        wait_healthy(cluster)
+        wanted = {one.name: (before[one.name][0], [one.peer_url]) for one in cluster.members}
+        wait_for(lambda: list_members(cluster) == wanted, 20, "the list has the new URLs")
+        writer.wait_acknowledged(5, 20)
+    for endpoint in cluster.plain_endpoints:
+        assert writer.lost([endpoint]) == []
+
+
+@pytest.mark.long
+def test_a_supervisor_names_only_the_others_and_updates_the_list(cluster: TlsCluster) -> None:
+    before = list_members(cluster)
+    rotate(cluster)
+    for member in cluster.members:
+        tell(member, [one for one in cluster.members if one is not member])
+        member.start()
+    wait_healthy(cluster)
+    assert list_members(cluster) == before
+    with Client(cluster.plain_endpoints, timeout_s=PATIENT_S) as client:
+        for member in cluster.members:
+            client.member_update(
+                before[member.name][0], [":0".join(member.peer_url.rsplit(":", 1))]
+            )
+    wait_healthy(cluster)
+    for member in cluster.members:  # that spelling works without the file too
+        member.stop()
+        member.log.with_suffix(".urls").unlink()
+        member.start()
+    wait_healthy(cluster)
+    with Client(cluster.plain_endpoints, timeout_s=PATIENT_S) as client:
+        for member in cluster.members:
+            client.member_update(before[member.name][0], [member.peer_url])
+    assert list_members(cluster) == {
+        m.name: (before[m.name][0], [m.peer_url]) for m in cluster.members
+    }
+
+
+@pytest.mark.long
+def test_a_member_does_not_claim_an_address_where_another_answers(cluster: TlsCluster) -> None:
+    before = list_members(cluster)
+    first, second, _ = cluster.members
+    first.log.with_suffix(".urls").write_text(f"m0={second.peer_url}")
+    wait_for(lambda: "correct the line of m0" in first.log.read_text(), 10, "it objects")
+    assert list_members(cluster) == before
+
+
+@pytest.mark.long
+def test_the_checks_at_a_start_ask_at_the_new_addresses(
+    cluster: TlsCluster, tmp_path: Path
+) -> None:
+    first, *others = cluster.members
+    wait_for(lambda: "ready to serve" in first.log.read_text(), 20, "it has published its URLs")
+    first.stop()
+    shutil.copytree(tmp_path / "m0", tmp_path / "older")
+    for member in others:
+        move(member)
+    for member in cluster.members:
+        tell(member, [one for one in others if one is not member])
+        member.start()
+    wait_healthy(cluster)
+    first.stop()
+
+    def is_refused(reason: str, *flags: str) -> bool:
+        attempt = Process("m0", [*first.arguments, *flags], "", "", tmp_path / "attempt.log")
+        attempt.log.write_text("")
+        attempt.start()
+        assert attempt.process is not None
+        try:
+            return attempt.process.wait(60) == 1 and reason in attempt.log.read_text()
+        finally:
+            attempt.kill()
+
+    assert is_refused("so the cluster is not lost", "--force-new-cluster")
+    assert is_refused("it is an older copy", f"--data-dir={tmp_path / 'older'}")
+    for state in ("new", "existing"):
+        flags = f"--data-dir={tmp_path / state}", f"--initial-cluster-state={state}"
+        assert is_refused("has already been bootstrapped", *flags)
