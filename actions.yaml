@@ -401,7 +401,7 @@ pause:
   additionalProperties: false
 resume:
   description: |
-    Start a paused member again.
+    Start a member that is paused, or was stopped by hand.
   additionalProperties: false
 debug:
   description: |

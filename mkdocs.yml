@@ -77,6 +77,7 @@ nav:
       - docs/reference/configuration.md
       - docs/reference/statuses.md
       - docs/reference/self-healing.md
+      - docs/reference/manual-procedures.md
       - docs/reference/relations.md
       - docs/reference/membership.md
       - docs/reference/backups.md

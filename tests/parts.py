@@ -37,6 +37,7 @@ PARTS = {
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
     "charm-upgrades": _charm("upgrades first_release adoption"),
     "charm-healing": _charm("self_healing dead_machines"),
+    "charm-by-hand": _charm("runbooks_* users_by_hand changed_machines"),
     "charm-sweep-alone": _charm("sweep_alone"),
     "charm-sweep-paused": _charm("sweep_paused"),
     "charm-etcd": _charm("engine_* cluster_view"),

@@ -67,6 +67,23 @@ class Code(enum.Enum):
         "This member cannot use its data, after three repairs in a week.",
         Shown("replace the machine with juju remove-unit {unit} and juju add-unit"),
     )
+    CLUSTER_SPLIT = (
+        Level.BLOCKED,
+        "The units hold two clusters, after a manual restore or a forced start on some of them.",
+        Shown("run restore, or stop each unwanted member, move its data away and run resume"),
+    )
+    DATA_MISPLACED = (
+        Level.BLOCKED,
+        "`data-dir` or a link leads to a directory that the charm does not manage.",
+        Shown(
+            "stop the member, move it to {data} and run resume; next time use restore or juju add-storage"
+        ),
+    )
+    ADDRESSES_CHANGED = (
+        Level.BLOCKED,
+        "The machine has a new address. etcd needs a quorum to record it, and has none.",
+        Shown("restore the old addresses, or start all machines and run rebuild-cluster"),
+    )
     CRASH_LOOP = (
         Level.BLOCKED,
         "The member has kept crashing for a minute, for a reason that the charm cannot cure.",
@@ -243,6 +260,11 @@ class Code(enum.Enum):
         "The action `pause` has stopped this member.",
         Shown("run the action resume"),
     )
+    STOPPED_BY_HAND = (
+        Level.MAINTENANCE,
+        "The member was stopped outside the charm, which leaves it alone for 15 minutes.",
+        Shown("run resume to start it now, or pause to keep it stopped"),
+    )
     LEAVING = (Level.MAINTENANCE, "The unit is being removed.", "")
     DEGRADED = (
         Level.WAITING,
@@ -257,7 +279,7 @@ class Code(enum.Enum):
     REPAIRING = (Level.WAITING, "A member with unusable data is being replaced.", "")
     ACCESS_CHANGED = (
         Level.WAITING,
-        "Authentication is off, or one of the charm's users or roles has changed. The Juju leader restores it.",
+        "Authentication is off, or a user or role that the charm needs has changed. The Juju leader restores it.",
         "",
     )
     JOINING = (Level.WAITING, "The unit is creating or joining the cluster.", "")
@@ -289,14 +311,43 @@ class Code(enum.Enum):
     ACCESS_RESTORED = (
         Level.ACTIVE,
         "In the last day, the charm turned authentication back on, or restored one of its users or roles.",
-        "Find out who changed it. Use `auth-enabled` or `revoke-client-certificate` for a lasting change.",
+        "Find out who changed it. For a lasting change, set `auth-enabled` or remove the relation.",
+    )
+    CRASHED = (
+        Level.ACTIVE,
+        "In the last day, a member crashed or was killed three times within an hour.",
+        "Read the member's journal, and look for the OOM killer in `dmesg`.",
+    )
+    CHANGE_UNDONE = (
+        Level.ACTIVE,
+        "In the last day, the charm undid a manual change to a member.",
+        "Use the action or option that the message names.",
+    )
+    DATA_REPLACED = (
+        Level.ACTIVE,
+        "In the last day, a member started on a data directory that somebody had put in place.",
+        "If that was a restore, restart the clients that cache or watch keys.",
+    )
+    CLUSTER_ID_CHANGED = (
+        Level.ACTIVE,
+        "In the last day, a restore or a new bootstrap replaced the cluster. `juju debug-log` has both IDs.",
+        "Restart the clients that cache or watch keys.",
+    )
+    ROLE_EDITED = (
+        Level.ACTIVE,
+        "Somebody has changed the permissions of `all-keys` or `read-all-keys`. The change stays.",
+        "It applies to every user with that role. To clear the note, use a role of your own.",
     )
     UNIT_DEAD = (
         Level.ACTIVE,
         "The charm removed this unit's member because of `remove-dead-members-after`.",
         "Start the machine, or replace it with `juju remove-unit --force` and `juju add-unit`.",
     )
-    DISK_LOW = (Level.ACTIVE, "A data disk is more than 90 % full.", "Free space.")
+    DISK_LOW = (
+        Level.ACTIVE,
+        "A data disk is more than 90 % full, or the root disk is full.",
+        "Free space.",
+    )
     NEAR_QUOTA = (
         Level.ACTIVE,
         "Live data uses 80 % of the quota, or grows fast enough to reach it within four hours.",

@@ -22,6 +22,8 @@ class Disk:
     """It takes no further files, however many bytes are free."""
     is_local: bool = False
     """It is the machine's own, whatever storage is attached."""
+    is_root_full: bool = False
+    """The data is on storage, and the machine's own disk is full."""
 
     @property
     def is_bad(self) -> bool:

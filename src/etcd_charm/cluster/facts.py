@@ -11,11 +11,13 @@ from dataclasses import dataclass, field, replace
 from typing import NewType
 
 from etcd_charm.cluster.backups.records import BackupFacts, SnapshotRecord
+from etcd_charm.cluster.clients import ClientFacts, UserSpec
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.damage import AccessRepair, Damage, Repairs
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.identity import Identity
-from etcd_charm.cluster.interfaces.client_messages import Refusal
+from etcd_charm.cluster.manual_work import ManualWork
+from etcd_charm.cluster.notices import ClusterIdChange, Notices
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.urls import host_of
 from etcd_charm.cluster.usage import Usage
@@ -117,31 +119,6 @@ class Rotated:
 
 
 @frozen
-class UserSpec:
-    """A user of the cluster, by the common name of its certificate, and its role."""
-
-    name: str
-    role: str
-    prefixes: tuple[str, ...] = ()
-    """If there are any, the role is this user's own, for keys that begin with one of them."""
-    keeps_roles: bool = False
-    """The role is for a user without any: actions and operators may have given others since."""
-
-
-@frozen
-class ClientGrant:
-    """What an application on `etcd-client` was granted."""
-
-    relation_id: int
-    request_id: str
-    """Tells apart the requests of one relation; empty where there is only one."""
-    user: str
-    prefix: str
-    certificate: str
-    """PEM: trusted for this user. More than one while the application changes them."""
-
-
-@frozen
 class Access:
     """Users, roles, and whether they count."""
 
@@ -149,15 +126,8 @@ class Access:
     users: tuple[UserSpec, ...]
     gone: tuple[str, ...] = ()
     """Users that are to be deleted: their certificates were revoked."""
-
-
-@frozen
-class ClientRefusal:
-    """What an application on `etcd-client` was refused."""
-
-    application: str
-    refusal: Refusal
-    relation_id: int
+    adds_issued: bool = True
+    """The data may predate some certificates. Otherwise a person has deleted any missing user."""
 
 
 class RestoreState(enum.Enum):
@@ -253,6 +223,7 @@ class PeerUnit:
     is_paused: bool | None = None
     """`None` for a unit of an earlier charm, which does not say."""
     repaired_s: int = 0
+    notices: Notices = field(default_factory=dict)
     has_low_disk: bool = False
     lacks_room_for_copy: bool = False
     has_not_started: bool = False
@@ -298,6 +269,14 @@ class EngineFacts:
     is_crashing: bool = False
     """It ends again and again before it is ready."""
     crashing_since_s: int = 0
+    crashes_s: tuple[int, ...] = ()
+    """The times of its last crashes."""
+    manual: ManualWork = ManualWork()
+    notices: Notices = field(default_factory=dict)
+    has_lost_address: bool = False
+    """It was started for an address that the machine no longer has."""
+    is_listed_elsewhere: bool = False
+    """The member list last had it at such an address."""
     is_stuck: bool = False
     """Its process has run for a minute, and is still not ready."""
     internal_error: str = ""
@@ -369,6 +348,8 @@ class MemberView:
     is_reachable: bool = False
     is_slow: bool = False
     """It takes connections and has not answered: its machine is busy, or its process hangs."""
+    has_untimely_certificate: bool = False
+    """The handshake failed because a certificate has expired, or is not valid yet."""
     applied_index: int = 0
     """How far it has applied the log: the most caught-up member is the best heir."""
     db_size_bytes: int = 0
@@ -429,6 +410,8 @@ class ClusterView:
     """The highest among the members that answered."""
     foreign_urls: frozenset[str] = frozenset()
     """Client URLs of lost members at which another cluster answers."""
+    rival_urls: frozenset[str] = frozenset()
+    """Client URLs whose members have another cluster ID, or a quorum of their own."""
 
     @property
     def is_being_filled(self) -> bool:
@@ -492,6 +475,7 @@ class AppRecord:
     """As committed before this hook began: a claim written by this very hook is not in it."""
     cluster_id: str = ""
     """Recorded by a leader once the cluster exists; from then on no unit bootstraps another."""
+    cluster_id_change: ClusterIdChange | None = None
     leader: str = ""
     """The unit that last said it leads; a deposed leader gets no hook of its own from Juju."""
     restore: Restore | None = None
@@ -508,6 +492,8 @@ class AppRecord:
     access: str = ""
     """What the leader last did about users and roles: see `access.describe_access`."""
     access_repair: AccessRepair | None = None
+    last_roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """See `UserSpec.last_roles`."""
     dead_units: frozenset[UnitName] = frozenset()
     round_trip_ms: int = 0
     """The slowest round trip between two members, as recorded for all."""
@@ -527,23 +513,6 @@ class OwnRecord:
     rotation_step: str = ""
     client_trust: frozenset[str] = frozenset()
     turn_done: int = 0
-
-
-@frozen
-class ClientFacts:
-    """Who uses the cluster, and at which further addresses they reach this unit."""
-
-    users: tuple[UserSpec, ...] = ()
-    users_gone: tuple[str, ...] = ()
-    user_ends_s: Mapping[str, int] = field(default_factory=dict)
-    """When each user's last certificate expires, except those that the charm renews."""
-    applications_address: str = ""
-    """Where applications on `etcd-client` reach this unit, if that is another address."""
-    public_address: str = ""
-    """Where outside clients reach it, if that is another address and its certificate names it."""
-    refusals: tuple[ClientRefusal, ...] = ()
-    drift: tuple[str, ...] = ()
-    """What the cluster lacks of the access that the charm has set up."""
 
 
 @frozen

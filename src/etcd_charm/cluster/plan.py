@@ -3,9 +3,10 @@
 1. A dying unit decides nothing here, unless a restore or a rebuild needs it: see `leaving`.
 2. A unit whose storage is detached or not mounted starts nothing.
 3. A restore or a rebuild replaces all other decisions.
-4. The engine: a unit repairs or starts the data that it has, joins a cluster that exists, or bootstraps one.
-5. Restarts, clean-up, users, and what the Juju leader records for the application.
-6. The guard holds back any step that could cost the quorum or data.
+4. A member that a person works on is left alone, and so are units that hold two clusters.
+5. The engine: a unit repairs or starts the data that it has, joins a cluster that exists, or bootstraps one.
+6. Restarts, clean-up, users, and what the Juju leader records for the application.
+7. The guard holds back any step that could cost the quorum or data.
 """
 
 from dataclasses import replace
@@ -19,9 +20,18 @@ from etcd_charm.cluster.interfaces.access import (
     AccessDecision,
     awaits_distrust,
     decide_access,
+    is_on,
 )
 from etcd_charm.cluster.interfaces.rotation import await_phase, decide_rotation
-from etcd_charm.cluster.members import dead, guard, rebuild, refresh, repair, restore
+from etcd_charm.cluster.members import (
+    dead,
+    guard,
+    rebuild,
+    refresh,
+    repair,
+    restore,
+    standing_back,
+)
 from etcd_charm.cluster.members.founding import decide_adoption, decide_claim, decide_founding
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.membership import (
@@ -99,12 +109,22 @@ def _propose(facts: Facts) -> Plan:
         return replace(
             rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.shown.turn_done
         )
+    manual, split = standing_back.find_manual_work(facts), standing_back.find_split(facts)
+    if split is not None:
+        return Plan(blocked=manual or split, turn_done=decide_return(facts, RestartDecision()))
+    if manual is not None:
+        return _decide_idle(facts, Plan(blocked=manual), "is being worked on")
+    return _decide_routine(facts)
+
+
+def _decide_routine(facts: Facts) -> Plan:
     plan = _decide_first_build(facts) or hold_misfit(facts, _decide_engine(facts))
     plan = repair.keep_turn(facts, _add_restart(facts, plan))
     plan = _add_chores(facts, plan)
     plan, access = _add_access(facts, plan)
     plan = _add_watch(facts, plan)
-    app = replace(_decide_app(facts, plan), access=access.record)
+    app = _decide_app(facts, plan)
+    app = replace(app, access=app.access or access.record)
     if facts.record.rotation is not None and facts.is_leader and plan.waiting is None:
         plan = replace(plan, waiting=await_phase(facts))
     if app.turn is not None and app.turn.unit == facts.unit:
@@ -208,7 +228,7 @@ def _add_idle_access(facts: Facts, plan: Plan) -> Plan:
         plan = replace(plan, steps=chores.steps, absent_since_s=chores.absent_since_s)
     kept, access = _add_access(facts, replace(plan, waiting=None, blocked=None))
     waiting = kept.waiting or Waiting(str(plan.blocked or PAUSED), WokenBy.TIMER, WATCH_S)
-    app = replace(plan.app, access=access.record)
+    app = replace(plan.app, access=plan.app.access or access.record)
     return replace(plan, steps=kept.steps, app=app, waiting=waiting)
 
 
@@ -299,14 +319,17 @@ def _decide_app(facts: Facts, plan: Plan) -> AppWrites:
     record = None
     # A member on another cluster's data answers with that cluster's ID.
     is_trusted = facts.engine.data is not DataState.FOREIGN or not facts.record.cluster_id
+    is_trusted = is_trusted and standing_back.find_split(facts) is None
     if facts.is_leader and is_trusted and facts.member is not None and facts.view is not None:
         record = f"{facts.view.cluster_id:x}" if facts.view.cluster_id else None
+    is_replaced = record is not None and facts.record.cluster_id not in ("", record)
     is_news = facts.is_leader and facts.record.leader != facts.unit
     leader = facts.unit if is_news else None
     return replace(
         writes,
         turn=turn,
         cluster_id=record,
+        access=UNKNOWN if is_replaced and is_on(facts.record.access) else None,
         leader=leader,
         rotation=decide_rotation(facts).rotation,
         refresh=refresh.decide_refresh(facts),

@@ -9,9 +9,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from etcd_charm.cluster import usage
+from etcd_charm.cluster import crashes, notices, usage
 from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.backups.status import list_backup_conditions
+from etcd_charm.cluster.causes import list_causes
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition, Level, Report, render
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.facts import (
@@ -28,7 +29,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.interfaces import access_drift, expiry
 from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
 from etcd_charm.cluster.interfaces.rotation import describe_progress
-from etcd_charm.cluster.members import dead, refresh, repair
+from etcd_charm.cluster.members import dead, refresh, repair, standing_back
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.preference import is_zone_unknown
 from etcd_charm.cluster.members.rebuild import has_failed
@@ -130,15 +131,19 @@ def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
         found.append(code.report(plan.waiting.reason if plan.waiting else str(code)))
     elif facts.engine.is_paused:
         found.append(PAUSED)
+    elif plan.blocked and plan.blocked.code in standing_back.CODES:
+        pass  # what the cluster says of this member would mislead
     elif damage := repair.find_damage(facts):
         reason = plan.waiting.reason if plan.waiting else str(damage)
         found += [] if plan.blocked else [Code.REPAIRING.report(reason)]
     else:
-        found += [*_list_crash_loop(facts), *_list_member(facts, plan)]
+        found += [*list_causes(facts), *_list_crash_loop(facts), *_list_member(facts, plan)]
     return [*found, *list_notes(facts)]
 
 
 def _list_crash_loop(facts: Facts) -> Iterator[Condition]:
+    if facts.engine.is_ready and crashes.have_ended(facts.engine.crashes_s, facts.now_s):
+        return
     since_s = facts.engine.crashing_since_s
     if since_s and has_passed(CRASH_LOOP_S, since_s, facts.now_s):
         yield Code.CRASH_LOOP.report(
@@ -178,7 +183,7 @@ def _list_running(facts: Facts, view: ClusterView, own: MemberView) -> Iterator[
     if reason and (health or own.is_learner):
         yield (Code.STARTING if facts.start_problem else Code.JOINING).report(reason)
     elif own.is_learner and not health:
-        yield Code.JOINING.report(_describe_learner(own, view))
+        yield Code.JOINING.report(_describe_learner(own, view, facts.engine.start_progress))
     yield from health
     if not health:
         voters, prefix = len(view.voters), "(leader) " if facts.is_leader else ""
@@ -271,15 +276,21 @@ def _describe_no_quorum(view: ClusterView) -> Condition:
     if reachable + sum(voter.is_slow for voter in view.voters) > total // 2:
         text = f"{reachable} of {total} members answer in time, others only take connections"
         return Code.NO_LEADER.report(f"{text}: their machines are busy, or they hang")
-    return Code.NO_QUORUM.report(
-        f"cluster-health check failed: {reachable} of {total} members answer, no quorum"
-    )
+    text = f"cluster-health check failed: {reachable} of {total} members answer, no quorum"
+    if reachable > sum(bool(voter.name) for voter in view.voters) // 2:
+        text += "; an added member never started: run rebuild-cluster, then juju add-unit"
+    return Code.NO_QUORUM.report(text)
 
 
-def _describe_learner(member: MemberView, view: ClusterView) -> str:
+def _describe_learner(member: MemberView, view: ClusterView, progress: str) -> str:
+    if progress.endswith("%"):
+        return f"catching up as a learner, {progress}"
     furthest = max(other.applied_index for other in view.members)
     if not furthest or member.applied_index >= furthest:
         return "catching up as a learner"
+    if member.applied_index * 100 < furthest:  # it applies nothing until a snapshot is complete
+        size_bytes = max(other.db_size_bytes for other in view.members)
+        return f"catching up as a learner: copying {max(1, size_bytes >> 20)} MiB"
     return f"catching up as a learner: {member.applied_index * 100 // furthest} %"
 
 
@@ -314,6 +325,8 @@ def list_notes(facts: Facts) -> Iterator[Condition]:
         yield Code.DISK_LOW.report(
             f"disk {100 - disk.free_bytes * 100 // disk.total_bytes} % full"
         )
+    if disk.is_root_full:
+        yield Code.DISK_LOW.report("root disk full")
     if disk.sync_p99_ms >= DISK_SLOW_MS:
         yield Code.DISK_SLOW.report(f"slow disk: syncs take {disk.sync_p99_ms / 1000:.1f} s (p99)")
     yield from usage.list_warnings(facts.engine.usage, facts.settings.quota_bytes)
@@ -401,7 +414,11 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
         return [VOTERS_LOST]
     if facts.is_dying and (view is None or not view.has_quorum):
         return []  # a leaving unit may not be able to ask: the next leader sets the status
-    found = []
+    if split := standing_back.find_split(facts):
+        return [split]
+    found = list_causes(facts)
+    if plan.blocked and view and (facts.engine.manual.stray or not facts.other_voters):
+        found.append(plan.blocked)
     if facts.clock_error:
         found.append(Code.CLOCK_WRONG.report(f"{facts.unit}: {facts.clock_error}"))
     if view is None:
@@ -455,6 +472,9 @@ def _list_warnings(facts: Facts) -> Iterator[Condition]:
     is_low[facts.unit] = facts.engine.disk.is_low
     if low := [u for u in sorted(facts.units_alive) if is_low.get(u) and u not in facts.bad_disks]:
         yield Code.DISK_LOW.report(f"disk nearly full on {', '.join(low)}")
+    record, by_unit = facts.record, {str(peer.unit): peer.notices for peer in facts.peers}
+    yield from notices.list_id_change(record.cluster_id_change, record.cluster_id, facts.now_s)
+    yield from notices.list_notes({**by_unit, facts.unit: facts.engine.notices}, facts.now_s)
     yield from access_drift.list_notes(facts)
     yield from repair.list_notes(facts)
     yield from expiry.list_warnings(

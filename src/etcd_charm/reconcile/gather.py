@@ -11,15 +11,9 @@ from pathlib import Path
 import ops
 
 from etcd_charm.cluster.backups.jobs import choose_schedule
+from etcd_charm.cluster.clients import ClientGrant, UserSpec
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.facts import (
-    ClientGrant,
-    ModelFacts,
-    PeerUnit,
-    UnitName,
-    UserSpec,
-    name_member,
-)
+from etcd_charm.cluster.facts import ModelFacts, PeerUnit, UnitName, name_member
 from etcd_charm.cluster.identity import Identity, KnownMember
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.access import (
@@ -235,6 +229,11 @@ class JujuFacts(ModelFacts):
             wants_request=self.is_authority_related,
             client_certificates=self.client_certificates,
             followed=self.followed,
+            peer_urls=tuple(
+                (name_member(peer.unit), peer.peer_url)
+                for peer in (*self.peers, *self.leavers)
+                if peer.peer_url
+            ),
         )
 
     @property
@@ -242,7 +241,9 @@ class JujuFacts(ModelFacts):
         """The users that the cluster is to have."""
         by_end = sorted(self.issued, key=lambda entry: (entry.ends, entry.serial))
         issued = ((entry.cn, entry.role) for entry in by_end)
-        return list_users(self.consumers, issued, list_limited_users(self.grants))
+        users = list_users(self.consumers, issued, list_limited_users(self.grants))
+        known = self.record.last_roles
+        return tuple(replace(user, last_roles=known.get(user.name)) for user in users)
 
     @property
     def user_ends_s(self) -> dict[str, int]:

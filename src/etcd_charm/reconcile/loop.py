@@ -14,20 +14,15 @@ from dataclasses import fields, replace
 
 import ops
 
-from etcd_charm.cluster import status
+from etcd_charm.cluster import crashes, status
+from etcd_charm.cluster.clients import ClientFacts
 from etcd_charm.cluster.conditions import Code, Condition, Report, render
 from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
-from etcd_charm.cluster.facts import (
-    ClientFacts,
-    Facts,
-    MemberId,
-    RestoreState,
-    UnitName,
-    name_member,
-)
+from etcd_charm.cluster.facts import Facts, MemberId, RestoreState, UnitName, name_member
 from etcd_charm.cluster.interfaces import access_drift, tls
+from etcd_charm.cluster.interfaces.access import UNKNOWN
 from etcd_charm.cluster.interfaces.consumers import is_publishable
-from etcd_charm.cluster.members import dead
+from etcd_charm.cluster.members import dead, standing_back
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.moving import list_moves
 from etcd_charm.cluster.members.rebuild import find_outlived
@@ -294,6 +289,8 @@ class Reconciler:
         facts = replace(facts, clients=clients)
         if plan.waiting is not None:
             self._waits.append(plan.waiting)
+        if crashes.is_recent(facts.engine.crashes_s, facts.now_s):
+            self._waits.append(Waiting("the member has crashed", WokenBy.TIMER, crashes.POLL_S))
         self._app_report = status.describe_app(facts, plan, errors)
         return status.describe(facts, plan, errors)
 
@@ -392,7 +389,8 @@ class Reconciler:
             facts = self.observe(juju, prepared)
         if obstacle is not None:
             repair = plan.app.access_repair if done else None  # it is the first step
-            app = replace(plan.app, access=None, access_repair=repair)
+            access = UNKNOWN if plan.app.access == UNKNOWN else None  # that one claims no success
+            app = replace(plan.app, access=access, access_repair=repair)
             waiting = Waiting(str(obstacle), WokenBy.TIMER, RETRY_S)
             plan = replace(plan, app=app, waiting=waiting)
         if plan.app.access is not None:
@@ -409,7 +407,7 @@ class Reconciler:
             # The look after the step met an election, whose end no event announces.
             reason = "waiting for an election to end"
             plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, ELECTION_S))
-        if not facts.is_dying and facts.record.restore is None:
+        if not (facts.is_dying or facts.record.restore or standing_back.find_split(facts)):
             keep_archiver(self._charm, self._archive, facts)
         facts = look_at_bucket(self._charm, self._archive, facts)
         catch_up(self._charm, self._archive, facts)
@@ -430,6 +428,8 @@ class Reconciler:
                 logger.info("not now: %s", obstacle)
                 return done, obstacle
             done.append(step)
+            if notice := standing_back.find_undone(facts, step):
+                self._store.add_notice(notice)
         return done, None
 
     def _publish(
@@ -448,6 +448,8 @@ class Reconciler:
         publisher.request_certificate(juju, prepared)
         if facts.is_dying:
             return None  # its relations are broken for this unit only: the applications stay
+        if standing_back.find_split(facts):
+            return None  # they keep their endpoints until the operator has chosen a cluster
         has_news = publisher.write_consumers(juju, facts)
         publisher.forget_consumers()
         publisher.close_ports(facts)
@@ -507,10 +509,14 @@ class Reconciler:
         expected = access_drift.find_expected(facts)
         if expected is None or facts.view is None:
             return facts
-        drift = self._api.find_access_drift(facts.view, expected)
-        if drift:
-            logger.warning("access was changed outside the charm: %s", "; ".join(drift))
-        return replace(facts, clients=replace(facts.clients, drift=drift))
+        state = self._api.read_auth(facts.view, expected)
+        if state is None:
+            return facts
+        clients = access_drift.compare(facts, expected, state)
+        if clients.drift:
+            logger.warning("access was changed outside the charm: %s", "; ".join(clients.drift))
+        self._publisher.write_last_roles(clients.users)  # now: this may be the action `restore`
+        return replace(facts, clients=clients)
 
     def _track_silence(self, facts: Facts) -> Facts:
         """Add since when neither this unit nor the Raft leader has reached a member."""

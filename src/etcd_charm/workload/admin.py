@@ -6,25 +6,17 @@ brings the unit back. Refusals of the cluster keep their text.
 
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import replace
 from typing import TypeVar
 
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import Access, ClusterView, MemberId, UserSpec
-from etcd_charm.cluster.interfaces.access import (
-    ALL_KEY_ROLES,
-    ALL_KEYS,
-    EVERY_KEY,
-    READ_ALL_KEYS,
-    ROOT,
-)
-from etcd_charm.cluster.interfaces.client_grants import ROLE
-from etcd_charm.workload import access_check, cluster_view, internal_errors, member_metrics
+from etcd_charm.cluster.facts import Access, ClusterView, MemberId
+from etcd_charm.cluster.interfaces.access_changes import AuthState
+from etcd_charm.workload import cluster_view, internal_errors, member_metrics, users
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
 from etcdwire.errors import NOT_CAPABLE
 from etcdwire.own_services.standby import LEADER_ONLY
-from kvclient import Client, ClientTLS, KvClientError, Member, RequestError, prefix_end
+from kvclient import Client, ClientTLS, KvClientError, Member, RequestError
 from kvclient.methods.promotion import is_unanswered, is_unbegun, promote_standby
 
 PROMOTE_TIMEOUT_S = 60.0
@@ -221,18 +213,14 @@ class Admin:
         Raises:
             Retry: not done, or not wholly.
         """
-        if not access.is_enabled:
-            self._change(urls, lambda client: client.auth_disable())
-            return
-        self._change(urls, lambda client: _keep_users(client, access))
+        self._change(urls, lambda client: users.keep_access(client, access))
 
-    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
-        """Return what the cluster lacks of that access; nothing if no member says."""
+    def read_auth(self, view: ClusterView, expected: Access) -> AuthState | None:
+        """Return the users and roles that this access concerns; `None` if no member says."""
         for url in order_urls(view):
-            drift = self._ask(url, lambda client: tuple(access_check.list_drift(client, expected)))
-            if drift is not None:
-                return drift
-        return ()
+            if state := self._ask(url, lambda client: users.read_state(client, expected.users)):
+                return state
+        return None
 
     def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
         """Return the members that the Raft leader has no contact with; none if it does not say."""
@@ -294,85 +282,10 @@ def order_urls(view: ClusterView | None) -> tuple[str, ...]:
     return tuple(url for voter in voters for url in voter.client_urls)
 
 
-def _keep_users(client: Client, access: Access) -> None:
-    roles, users = set(client.role_list()), set(client.user_list())
-    if ROOT not in users:
-        client.user_add(ROOT)
-    if ROOT not in client.user_get(ROOT):
-        if ROOT not in roles:
-            client.role_add(ROOT)
-        client.user_grant_role(ROOT, ROOT)
-    _keep_all_keys(client, roles)
-    if any(user.role == READ_ALL_KEYS for user in access.users):
-        _keep_all_keys(client, roles, READ_ALL_KEYS)
-    for user in access.users:
-        if user.prefixes:
-            _keep_own_role(client, roles, user)
-        elif user.role not in roles | {ROOT, *ALL_KEY_ROLES}:
-            # The role was deleted, or is newer than restored data. Without it the user may do nothing;
-            # what must not wait for it is auth.
-            user = replace(user, role="")
-        add_user(client, users, user)
-    for name in sorted(set(access.gone) - {ROOT}):
-        if name in users:
-            client.user_delete(name)
-        if ROLE + name in roles:
-            client.role_delete(ROLE + name)
-    client.auth_enable()
-
-
-def _keep_all_keys(client: Client, present: Collection[str], role: str = ALL_KEYS) -> None:
-    if role not in present:
-        client.role_add(role)
-    client.role_grant_permission(role, EVERY_KEY, EVERY_KEY, ALL_KEY_ROLES[role])
-    for right in client.role_get(role):  # such as a write in the read-only role
-        if (right.key, right.range_end) != (EVERY_KEY, EVERY_KEY):
-            client.role_revoke_permission(role, right.key, right.range_end)
-
-
-def _keep_own_role(client: Client, present: Collection[str], user: UserSpec) -> None:
-    """Make the role of one user allow its prefixes and nothing else."""
-    if user.role not in present:
-        client.role_add(user.role)
-    wanted = {(prefix.encode(), prefix_end(prefix)) for prefix in user.prefixes}
-    allowed = {(right.key, right.range_end): right.kind for right in client.role_get(user.role)}
-    for key, end in sorted(allowed.keys() - wanted):
-        client.role_revoke_permission(user.role, key, end)
-    for key, end in sorted(wanted):
-        if allowed.get((key, end)) != "readwrite":
-            client.role_grant_permission(user.role, key, end)
-
-
-def add_user(client: Client, present: Collection[str], user: UserSpec) -> None:
-    """Add a user who comes by certificate, unless it is there, and give it its role, if any."""
-    if user.name not in present:
-        client.user_add(user.name)
-    if not user.role:
-        return
-    present_roles = client.user_get(user.name)
-    if user.role not in present_roles and not (user.keeps_roles and present_roles):
-        client.user_grant_role(user.name, user.role)
-
-
-def set_role(client: Client, name: str, role: str) -> None:
-    """Give a user one role, and take all others away."""
-    roles = client.role_list()
-    if role not in ("", ROOT, *roles):
-        if role not in ALL_KEY_ROLES:
-            raise Retry(
-                f"role name not found: {role}. Use {ALL_KEYS} or {READ_ALL_KEYS}, or create it first"
-            )
-        _keep_all_keys(client, roles, role)
-    add_user(client, client.user_list(), UserSpec(name, role))
-    for other in client.user_get(name):
-        if other != role:
-            client.user_revoke_role(name, other)
-
-
 def read_roles(client: Client, names: Collection[str] | None = None) -> dict[str, Sequence[str]]:
     """Return the roles of all users, or of those among the names."""
-    users = (name for name in client.user_list() if names is None or name in names)
-    return {name: client.user_get(name) for name in sorted(users)}
+    found = (name for name in client.user_list() if names is None or name in names)
+    return {name: client.user_get(name) for name in sorted(found)}
 
 
 def ask_revision(client: Client) -> int:

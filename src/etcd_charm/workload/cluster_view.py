@@ -7,6 +7,7 @@ Clients and members may use different networks, so a member that answers may yet
 Each member is asked over one connection: on a busy machine the handshakes are what takes the time.
 """
 
+import re
 import socket
 import struct
 import time
@@ -46,6 +47,7 @@ RECENT_MS = 30_000
 """A member takes a sample of itself every five seconds."""
 _TCP_INFO = struct.Struct("=68xI")
 """Linux's `struct tcp_info` up to `tcpi_rtt`, which is in microseconds."""
+_UNTIMELY = re.compile(r"certificate[ _](has expired|expired|is not yet valid)", re.IGNORECASE)
 PROBES_MAX = 32
 """Threads for asking members in parallel; a cluster has at most seven voters or so."""
 OWN_WORDS = (
@@ -102,6 +104,7 @@ class _Said:
     members: tuple[Member, ...] = ()
     is_current: bool = False
     """That list was read through a quorum."""
+    error: str = ""
 
     @property
     def cluster_id(self) -> int:
@@ -159,8 +162,22 @@ def probe(connect: Connect, urls: Sequence[str], marks: Marks) -> ClusterView | 
         is_empty=bool(answers) and all(status.revision == 1 for status in answers),
         revision=max((status.revision for status in answers), default=0),
         foreign_urls=frozenset(foreign),
+        rival_urls=frozenset(
+            url for url in urls if marks.fit(url, said[url]) and _is_rival(said[url], best)
+        ),
         **_describe_standby(list(present.values())),
     )
+
+
+def _is_rival(one: _Said, best: _Said) -> bool:
+    """Whether two members belong to different clusters. A forced start keeps the cluster ID."""
+    if one.status is None or best.status is None:
+        return False
+    if one.cluster_id != best.cluster_id:
+        return True
+    shared = {m.member_id for m in one.members} & {m.member_id for m in best.members}
+    are_apart = not {one.status.member_id, best.status.member_id} <= shared
+    return one.is_current and are_apart and one.status.leader_id != best.status.leader_id
 
 
 def note_quorum(memory: StateStore, view: ClusterView, now_s: int) -> None:
@@ -183,8 +200,8 @@ def _ask_member(connect: Connect, url: str) -> _Said:
                     said = replace(said, has_auth=client.auth_status().enabled)
                 members = read_current(client, said.standby)
                 said = replace(said, members=members, is_current=True)
-    except (KvClientError, OSError):
-        return said
+    except (KvClientError, OSError) as error:
+        return replace(said, error=str(error))
     return said
 
 
@@ -292,6 +309,7 @@ def _view_member(member: Member, said: Mapping[str, _Said], best: _Said) -> Memb
         is_learner=member.is_learner,
         is_reachable=is_itself,
         is_slow=status is None and bool(own.round_trip_ms),
+        has_untimely_certificate=bool(_UNTIMELY.search(own.error)),
         # A learner of etcd reads through no quorum, however well it follows.
         is_cut_off=is_itself and best.is_current and not (own.is_current or member.is_learner),
         applied_index=status.raft_applied_index if status is not None and is_itself else 0,

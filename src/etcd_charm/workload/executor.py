@@ -18,11 +18,12 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
     EngineFacts,
-    LogPosition,
     MemberId,
     RebuildState,
 )
 from etcd_charm.cluster.identity import KnownMember
+from etcd_charm.cluster.manual_work import EDITED, ManualWork
+from etcd_charm.cluster.members.guard import ORDERS, RESTARTS
 from etcd_charm.cluster.steps import (
     AddLearner,
     BeginRepair,
@@ -52,8 +53,10 @@ from etcd_charm.cluster.steps import (
 )
 from etcd_charm.workload import (
     cluster_view,
+    crashes,
+    engine_facts,
     internal_errors,
-    member_metrics,
+    manual_work,
     moves,
     preflight,
     rebuild,
@@ -64,7 +67,7 @@ from etcd_charm.workload import (
 )
 from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.backups import restoring, schedule
-from etcd_charm.workload.engines import builds, config_files, service, sync_times
+from etcd_charm.workload.engines import builds, config_files, service
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import (
     Engine,
@@ -80,13 +83,19 @@ from etcd_charm.workload.machine import (
     damage_file,
     host,
 )
+from etcd_charm.workload.machine.edited_files import reporting_edits
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import FirstStart, StateStore
-from etcd_charm.workload.machine.storage import DATA, DataDirectory
+from etcd_charm.workload.machine.storage import DataDirectory
 
 logger = logging.getLogger(__name__)
 
 FINGERPRINT_CHARS = 16
+TLS_FILES = ("server.crt", "server.key", "client-ca.crt", "peer.crt", "peer.key", "peer-ca.crt")
+REPLACING = (FoundCluster, StartJoiner, SetDataAside, SwapRestored, GiveUpRestore, EndLostRestore)
+"""The steps that may put another data directory in place."""
+CONTROLLING = (*REPLACING, *ORDERS, *RESTARTS, BeginRepair, StartMember)
+"""The steps that may stop or start the member."""
 
 
 def choose_engine(paths: Paths, name: str) -> Engine:
@@ -160,7 +169,9 @@ class LocalService:
         self._wanted, self.storage = wanted, storage
         now = dt.datetime.now(dt.timezone.utc)
         self._keys.renew(is_wanted=self._store.load().renews)
-        server_authority = self._keys.write(wanted, now)
+        with reporting_edits(self._paths, self._store, [self._paths.tls / n for n in TLS_FILES]):
+            server_authority = self._keys.write(wanted, now)
+        config_files.write_peer_urls(self._paths, wanted)
         requests = self._keys.keep_requests(wanted, now)
         if self._store.load().renews:
             self._keys.renew(is_wanted=False)
@@ -176,11 +187,17 @@ class LocalService:
         trusted = "" if engine.rereads_authorities else self._keys.hash_authorities()
         text = steady.config + steady.unit_file + trusted + engine.identify()
         self._fingerprint = hashlib.sha256(text.encode()).hexdigest()[:FINGERPRINT_CHARS]
-        self._data.keep_usable(wanted.token, storage)
-        self._keep_files(engine)
+        manual = manual_work.inspect(self.machine)
+        if manual.stop or manual.stray:
+            config_files.write_scripts(self._paths, self._render(engine))
+        else:
+            if not self._store.load().paused:
+                self._data.keep_usable(wanted.token, storage)
+            self._keep_files(engine)
         # A member that merely starts again has not moved its data.
         followed = f"{self._fingerprint}-moved" if self._target else self._fingerprint
         followed += "-libraries" if self._service.has_outdated_libraries() else ""
+        followed += "-reopened" if manual.has_files_back else ""
         return Prepared(
             followed,
             server_authority,
@@ -189,10 +206,15 @@ class LocalService:
             storage_error=error,
         )
 
+    def take_charge(self) -> None:
+        manual_work.take_charge(self._paths)
+
     def _keep_files(self, engine: Engine) -> None:
         """Write the member's files. New settings wait for its restart, unless the old ones are lost."""
         state = self._store.load()
-        is_current = state.started_with in ("", self._fingerprint)
+        is_current = state.started_with in ("", EDITED, self._fingerprint)
+        if is_current and manual_work.runs_with_edits(self.machine):
+            self._store.note(started_with=EDITED)  # it restarts in its turn
         if is_current or not config_files.keep_service(self._paths, engine):
             self._write_config()
         else:
@@ -208,7 +230,9 @@ class LocalService:
 
     def _write_config(self) -> None:
         files = self._render(self._engine)
-        config_files.write_service(self._paths, self._engine, files)
+        unit_file = self._paths.find_unit_file(self._engine.service)
+        with reporting_edits(self._paths, self._store, [self._paths.config, unit_file]):
+            config_files.write_service(self._paths, self._engine, files)
         config_files.write_scripts(self._paths, files)
 
     def _write_for_start(self) -> None:
@@ -220,68 +244,20 @@ class LocalService:
         memory = self._store.load()
         is_running = self._service.is_running()
         is_ready = is_running and self._service.is_ready()
-        if is_ready and self._wanted is not None:
-            self._forget_start_mode()  # the hook that started it may not have seen it serve
-        start = self._service.judge_start() if is_running and not is_ready else None
-        report, upgrade = restoring.read_report(memory), trial.read_upgrade(self.machine)
-        version = upgrade.staged_version if is_running else upgrade.current_version
-        is_crashing = start is service.Start.CRASHED
-        data, damage = repair.inspect_data(
-            self.machine, token, storage, is_crashing=is_crashing, is_ready=is_ready
+        manual = manual_work.inspect(self.machine)
+        if is_running:
+            self._note_running(is_serving=is_ready and manual == ManualWork())
+        found = engine_facts.read(
+            self.machine, token, storage, manual, is_running=is_running, is_ready=is_ready
         )
-        metrics = member_metrics.fetch(memory.serving_url if is_running else "", self._admin.tls)
-        return EngineFacts(
-            is_running=is_running,
-            is_ready=is_ready,
-            is_crashing=is_crashing,
-            crashing_since_s=self._track_crashes(is_running=is_running),
-            is_stuck=start is service.Start.STUCK,
-            internal_error=memory.internal_error if is_ready else "",
-            upgrade=upgrade,
-            no_quorum_since_s=memory.no_quorum_since_s,
-            start_progress=self._service.read_start_progress() if is_running else "",
-            is_locked=is_ready and self._admin.is_locked(memory.serving_url),
-            is_paused=memory.paused,
-            client_url=memory.serving_url,
-            etcd_version=version if memory.engine == "etcd" else "",
-            has_former_copy=bool(memory.former_home),
-            is_homeless=not memory.home,
-            outlived=self._data.read_outlived(storage),
-            disk=replace(
-                self._data.read_disk(storage),
-                sync_p99_ms=sync_times.measure(self._store, metrics) if is_running else 0,
-            ),
-            usage=space.measure(self._store, metrics),
-            expires_in_days=self._keys.read_days_left(dt.datetime.now(dt.timezone.utc)),
-            has_related_certificate=bool(self._keys.read_related_authority()),
-            server_names=self._keys.read_server_names(),
-            data=data,
-            identity=self._engine.read_identity(self._data.choose_home(storage) / DATA),
-            damage=damage,
-            repairs=repair.read_history(memory),
-            started_with=memory.started_with,
-            first_urls=memory.first_start.urls if memory.first_start else frozenset(),
-            founded_token=memory.founded_token,
-            has_left=memory.has_left,
-            restore_id=memory.restore.restore_id if memory.restore else "",
-            restore_state=report.state,
-            restore_problem=report.problem,
-            has_swapped=restoring.has_swapped(memory),
-            is_swap_unrecorded=restoring.is_swap_unrecorded(memory, token),
-            rebuild_id=memory.rebuild_id,
-            rebuild_state=RebuildState(memory.rebuild_state),
-            position=LogPosition(memory.log_term, memory.log_index),
-            stopped_for=memory.stopped_for,
-        )
+        return replace(found, has_lost_address=moves.has_lost_address(memory, self._wanted))
 
-    def _track_crashes(self, *, is_running: bool) -> int:
-        """Return since when the member keeps crashing, even if it serves in between; else 0."""
-        restarts, state = self._service.count_restarts() if is_running else 0, self._store.load()
-        if not 0 < state.restarts_then <= restarts:
-            since_s = int(time.time()) if restarts else 0
-            self._store.note(crashing_since_s=since_s, restarts_then=restarts)
-            return 0
-        return state.crashing_since_s if restarts - state.restarts_then >= service.CRASHES else 0
+    def _note_running(self, *, is_serving: bool) -> None:
+        self._paths.in_charge.unlink(missing_ok=True)
+        if is_serving and self._wanted is not None:
+            self._forget_start_mode()  # the hook that started it may not have seen it serve
+            crashes.note_repeated(self.machine)
+            manual_work.note_replaced_data(self.machine)
 
     def check_requests(self) -> None:
         internal_errors.check_own(self._store, self._admin.tls)
@@ -298,6 +274,14 @@ class LocalService:
         return view
 
     def execute(self, step: Step, view: ClusterView | None) -> None:
+        if isinstance(step, CONTROLLING):
+            self.take_charge()
+            self._paths.crashes.unlink(missing_ok=True)
+        if isinstance(step, REPLACING):
+            self._store.note(data_created="")
+        self._run(step, view)
+
+    def _run(self, step: Step, view: ClusterView | None) -> None:
         urls = order_urls(view)
         match step:
             case FoundCluster(token):
@@ -373,6 +357,7 @@ class LocalService:
 
     def _start(self) -> None:
         self._data.take_up(self.storage)
+        self._data.keep_usable(self._desired.token, self.storage)
         if self._store.load().force_alone:
             if not self._start_alone():
                 reason = self._service.read_last_words()
@@ -442,7 +427,10 @@ class LocalService:
             self._hand_over_before_restart(view)
         self._free_ports()
         config = self._render(self._engine.as_staged()).config
-        trial.begin(machine, self._render(self._engine), config)
+        with reporting_edits(
+            self._paths, self._store, [self._paths.find_unit_file(machine.engine.service)]
+        ):
+            trial.begin(machine, self._render(self._engine), config)
         takes_writes = view is None or view.standby is None
         verdict = trial.judge(machine, url, must_serve=step.must_serve, takes_writes=takes_writes)
         if verdict.failure and (trial.go_back(machine) or not verdict.has_started):
@@ -503,6 +491,7 @@ class LocalService:
         return is_serving
 
     def stop(self) -> None:
+        self.take_charge()
         self._service.stop()
 
     def start(self) -> None:

@@ -13,6 +13,7 @@ from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.backups.records import BackupSummary
 from etcd_charm.cluster.facts import Access, ClusterView, EngineFacts, MemberId
 from etcd_charm.cluster.identity import KnownMember
+from etcd_charm.cluster.interfaces.access_changes import AuthState
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.workload.engines.interface import (
@@ -77,6 +78,9 @@ class MemberService(Protocol):
     def stop(self) -> None:
         """Stop the member, and keep it stopped across reboots."""
 
+    def take_charge(self) -> None:
+        """Stop waiting for a person who has stopped the member."""
+
     def adopt_data(self, token: str, storage: Path | None) -> None:
         """Take over another cluster's data. The member next starts as a cluster of one.
 
@@ -116,8 +120,8 @@ class ClusterApi(Protocol):
     def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
         """Return the members that the Raft leader has no contact with; none if it does not say."""
 
-    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
-        """Return what the cluster lacks of that access; nothing if no member says."""
+    def read_auth(self, view: ClusterView, expected: Access) -> AuthState | None:
+        """Return the users and roles that this access concerns; `None` if no member says."""
 
     def find_internal_errors(self, view: ClusterView) -> Mapping[str, str]:
         """Send each voter harmless requests, and return the errors by member name."""

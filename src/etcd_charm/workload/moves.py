@@ -13,6 +13,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from etcd_charm.cluster.facts import ClusterView
+from etcd_charm.cluster.notices import Notice
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.workload.engines.interface import Addresses, Wanted
 from etcd_charm.workload.machine import host, listeners
@@ -111,6 +112,28 @@ def note_places(memory: StateStore, view: ClusterView, wanted: Wanted | None) ->
     announced = wanted.peer_url if wanted.peer_url in urls else next(iter(urls), "")
     if announced not in ("", known.announced_url):
         memory.change(announced_url=announced)
+        is_same_cluster = view.has_quorum and view.cluster_id == known.doors_cluster_id
+        if is_same_cluster and known.announced_url == wanted.peer_url:
+            memory.add_notice(Notice.PEER_URL)
+
+
+def has_lost_address(memory: UnitState, wanted: Wanted | None) -> bool:
+    """Whether the member was started for an address that Juju and the machine have both given up."""
+    if wanted is None:
+        return False
+    present = (wanted.addresses.client, wanted.addresses.peer)
+    return any(map(_is_lost, set(memory.serving_addresses[:2]).difference(present)))
+
+
+def is_listed_elsewhere(memory: UnitState) -> bool:
+    """Whether the member list last had this member at an address that it has lost."""
+    listed = urlsplit(memory.announced_url).hostname or ""
+    return listed not in ("", *memory.serving_addresses) and _is_lost(listed)
+
+
+def _is_lost(address: str) -> bool:
+    own = host.list_addresses()
+    return bool(own) and address not in own
 
 
 def add_former(memory: UnitState, addresses: Addresses) -> Addresses:

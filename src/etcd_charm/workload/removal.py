@@ -21,7 +21,7 @@ def remove_unit(machine: Machine, unit: str) -> None:
         paths.find_unit_file(name).unlink(missing_ok=True)
     trial.end(machine)
     service.reload_units()
-    for directory in (paths.tls, paths.admin):
+    for directory in (paths.tls, paths.admin, paths.edited):
         shutil.rmtree(directory, ignore_errors=True)
     machine.data.leave_local()
     for file in (
@@ -30,6 +30,9 @@ def remove_unit(machine: Machine, unit: str) -> None:
         paths.occupant,
         paths.options_seen,
         paths.last_crash,
+        paths.last_stop,
+        paths.crashes,
+        paths.peer_urls,
         paths.audit_rotation,
         paths.needrestart,
     ):

@@ -10,6 +10,7 @@ from typing import Final
 from etcd_charm.cluster.damage import Cause, Damage, Repairs
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import ClusterView, DataState
+from etcd_charm.cluster.manual_work import ManualWork
 from etcd_charm.cluster.members.repair import WINDOW_S
 from etcd_charm.cluster.steps import BeginRepair
 from etcd_charm.workload.backups.restoring import Machine
@@ -29,7 +30,13 @@ COMPARISONS: Final = 3
 
 
 def inspect_data(
-    machine: Machine, token: str, storage: Path | None, *, is_crashing: bool, is_ready: bool
+    machine: Machine,
+    token: str,
+    storage: Path | None,
+    manual: ManualWork,
+    *,
+    is_crashing: bool,
+    is_ready: bool,
 ) -> tuple[DataState, Damage | None]:
     """Return what the data directory holds, and its damage if it is this cluster's."""
     state = machine.data.read_state(token, storage)
@@ -37,6 +44,10 @@ def inspect_data(
         return state, None
     data = machine.data.choose_home(storage) / DATA
     damage = damage_file.read(data)
+    if manual.has_lost_files:
+        damage = Damage(Cause.DAMAGED, "its files were moved, replaced or deleted while it ran")
+    if machine.store.load().data_created and not any(data.glob("member/*")):
+        damage = damage or Damage(Cause.DAMAGED, "the directory `member` is missing or empty")
     if damage is None and is_ready and _find_missing_file(data):
         time.sleep(REPLACE_S)
         damage = _find_missing_file(data)
@@ -75,10 +86,10 @@ def read_history(memory: UnitState) -> Repairs:
 def begin(machine: Machine, step: BeginRepair) -> None:
     """Stop the member, mark its data so that no hook starts it again, and count the repair."""
     logger.warning(
-        "replacing member %x: %s (the engine said: %s). The charm does this itself: take no action",
+        "replacing member %x: %s%s. The charm does this itself: take no action",
         step.member_id,
         step.damage,
-        step.damage.detail,
+        f" ({step.damage.detail})" if step.damage.detail else "",
     )
     machine.service.stop()
     if step.damage.cause is not Cause.EMPTY:

@@ -10,11 +10,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.workload.admin import Admin, ask_revision, read_roles, set_role
+from etcd_charm.workload.admin import Admin, ask_revision, read_roles
 from etcd_charm.workload.cluster_view import reword
 from etcd_charm.workload.engines.interface import Fingerprint
 from etcd_charm.workload.interfaces import Maintenance
 from etcd_charm.workload.machine import host
+from etcd_charm.workload.users import set_role
 from etcdwire import messages
 from etcdwire.errors import LEASE_EXISTS
 from kvclient import Client, KvClientError, RequestError

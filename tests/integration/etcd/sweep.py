@@ -62,6 +62,10 @@ class Sweep:
         self.url = list_endpoints(status)[list(status.apps["etcd"].units).index(unit)]
         self.service = "raftkvd" if juju.config("etcd")["engine"] == "raftkv" else "etcd-member"
         self.written = {}
+        listed = juju.run(unit, "list-certificates").results["output"]
+        issued = dict(re.findall(r"^(\S+) \w+ until \S+ role (\S+)$", listed, re.MULTILINE))
+        # The charm gives nothing back to these: see `test_users_by_hand`.
+        self.left_alone = {"theirs", *issued, *issued.values()}
         with self.connect() as client:  # the operator's own, which must stay
             client.role_add("theirs")
             client.user_add("theirs")
@@ -151,14 +155,10 @@ class Sweep:
 
     def _list_access_faults(self):
         yield Fault("disable auth", request=lambda client: client.auth_disable())
-        yield Fault(
-            "widen role read-all-keys",
-            request=lambda client: client.role_grant_permission("read-all-keys", "a", "b"),
-        )
         with self.connect() as client:
             names = {"user": client.user_list(), "role": client.role_list()}
         for kind, verb in ((kind, verb) for kind in names for verb in ("delete", "empty")):
-            for name in sorted(set(names[kind]) - {"theirs"}):
+            for name in sorted(set(names[kind]) - self.left_alone):
                 yield Fault(f"{verb} {kind} {name}", request=partial(spoil, verb, kind, name))
 
     def check(self, fault, *, restarts):
@@ -176,6 +176,9 @@ class Sweep:
                 fault.request(client)
         restart = RESTART.format(self.service) if restarts else ":"
         self.run(f"set -e; {fault.script}; set +e; {restart}; true")
+        if name == f"stop {self.service}.service":
+            assert "stopped by hand" in self.run(HOOK)
+            self.juju.run(self.unit, "resume")
         if not restarts and not self.paused and name.startswith(("delete /", "empty /")):
             self.juju.run(self.unit, "status-detail")  # an action may come before any hook
         remedy = self._settle(name, accepts_blocked=fault.may_lose_data)
@@ -185,7 +188,9 @@ class Sweep:
             self._follow(remedy, snapshot)
             self._settle(name, accepts_blocked=False)
         elif self.paused and not restarts and not fault.may_lose_data:
-            is_same = fault.name == f"stop {self.service}.service" or process_after == process
+            # raftkvd reaches its files through that link, and stops serving without it.
+            stopping = (f"stop {self.service}.service", "delete /var/lib/etcd-charm/data")
+            is_same = fault.name in stopping or process_after == process
             assert is_same, f"{name}: the member was restarted, and the quorum needs it"
         with self.connect() as client:
             assert dict(client.get_prefix("sweep/")) == self.written, f"{name}: writes are lost"

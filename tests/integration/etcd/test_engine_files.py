@@ -16,8 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from etcd_charm.cluster.clients import UserSpec
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import Access, UserSpec
+from etcd_charm.cluster.facts import Access
 from etcd_charm.cluster.interfaces.tls import ServerMaterial
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin

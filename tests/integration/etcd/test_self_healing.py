@@ -143,7 +143,7 @@ def test_lost_records_and_access_are_restored(cluster, tmp_path):
     status = cluster.juju.status()
     unit = leader_of(status)
     sweep = Sweep(cluster.juju, unit, tmp_path, max(set(status.apps["etcd"].units) - {unit}))
-    chosen = r"empty .*(cluster-token|\.json|complete)$|disown .*/data$|auth|role .*all-keys"
+    chosen = r"empty .*(cluster-token|\.json|complete)$|disown .*/data$|auth|role root"
     for fault in sweep.list_faults():
         if re.search(chosen, fault.name):
             sweep.check(fault, restarts=False)
@@ -211,7 +211,9 @@ def test_a_lone_member_is_salvaged_as_its_status_says(tmp_path):
         with pytest.raises(jubilant.TaskError, match="only for the damaged data"):
             juju.run("etcd/0", "restore", {"salvage": True})
         change = CHANGE.format(files=f"{DATA}/{STORES['raftkv']}")
-        juju.exec(f"systemctl stop raftkvd; {change}", unit="etcd/0")
+        juju.exec(
+            f"systemctl stop raftkvd; {change}; systemctl start --no-block raftkvd", unit="etcd/0"
+        )
         status = juju.wait(jubilant.all_blocked, successes=1)
         assert "run restore salvage=true" in status.apps["etcd"].app_status.message[:120]
         results = juju.run("etcd/0", "restore", {"salvage": True}).results
@@ -230,7 +232,7 @@ def test_a_member_that_serves_between_crashes_is_blocked_until_they_end():
         juju.wait(jubilant.all_blocked, delay=5, successes=1)
         assert "[crash-loop]" in juju.run("etcd/0", "status-detail").results["unit"]
         juju.exec("systemctl stop crashes", unit="etcd/0")
-        wait_healthy(juju, 1)
+        assert "etcd/0 crashed repeatedly" in wait_healthy(juju, 1).apps["etcd"].app_status.message
 
 
 def test_the_charm_survives_faults_of_juju():

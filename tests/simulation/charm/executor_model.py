@@ -16,6 +16,7 @@ from unittest import mock
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, ClusterView, MemberId, MemberView
+from etcd_charm.cluster.interfaces.access_changes import BUILT_IN, AuthState
 from etcd_charm.workload import internal_errors, local, member_metrics, probes
 from etcd_charm.workload.engines.interface import Fingerprint
 from etcd_charm.workload.interfaces import Workload
@@ -88,8 +89,10 @@ class FakeApi:
     def find_internal_errors(self, view: ClusterView) -> Mapping[str, str]:
         return internal_errors.check_all(view, self.tls)
 
-    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
-        return () if self._model.clusters[-1].has_auth else ("auth was disabled",)
+    def read_auth(self, view: ClusterView, expected: Access) -> AuthState:
+        users = {"root": ("root",), **{user.name: (user.role,) for user in expected.users}}
+        roles = {role: frozenset([permission]) for role, permission in BUILT_IN.items()}
+        return AuthState(self._model.clusters[-1].has_auth, users, roles)
 
     def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
         members = self._model.clusters[-1].members.values()

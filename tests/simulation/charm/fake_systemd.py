@@ -7,6 +7,7 @@ works on a scratch directory, and misbehaves only as a member. `+forgets` cannot
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import sys
@@ -169,7 +170,14 @@ class FakeSystemd:
         if member := actor.cluster.members.get(actor.member_id):
             member.name, member.is_running = name, True
 
+    def touch(self, file: Path) -> None:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
+        os.utime(file, (self.model.now_s, self.model.now_s))
+
     def stop(self) -> None:
+        if self.version:
+            self.touch(self.paths.last_stop)  # as the wake script does
         self.model.stop(self.actor)
         self.version = self.defect = ""
         self.was_ready = self.has_old_libraries = False

@@ -30,6 +30,7 @@ from etcd_charm.cluster.facts import (
     UnitName,
     name_member,
 )
+from etcd_charm.cluster.interfaces.access_changes import AuthState
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
@@ -175,7 +176,6 @@ class FakeEngine:
         self.lapse_checks = 0
         self.proof_hash = 5
         self.access: list[Access] = []
-        self.drift: tuple[str, ...] = ()
         self.requests: tuple[str, ...] = ()
         self.elects_after_steps = False
         """A look after a step meets an election, until the test says otherwise."""
@@ -213,7 +213,9 @@ class FakeEngine:
     def fingerprint(self) -> str:
         wanted = self.prepared[-1]
         settings = replace(wanted.settings, snapshot_schedule="")  # the engine does not read it
-        return hashlib.sha256(repr(replace(wanted, settings=settings)).encode()).hexdigest()[:16]
+        return hashlib.sha256(
+            repr(replace(wanted, settings=settings, peer_urls=())).encode()
+        ).hexdigest()[:16]
 
     def find_neighbour(self, unit: str) -> str:
         return self.neighbour
@@ -281,8 +283,8 @@ class FakeEngine:
     def drop_leftovers(self) -> None:
         """Nor does it leave any."""
 
-    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
-        return self.drift
+    def read_auth(self, view: ClusterView, expected: Access) -> AuthState | None:
+        return None
 
     def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
         return frozenset(one.member_id for one in view.members if not one.is_reachable)
@@ -349,7 +351,6 @@ class FakeEngine:
                 self.give_cluster(name_member(self.unit))
             case KeepAccess(access):
                 self.access.append(access)
-                self.drift = ()
             case DropFormerCopy():
                 self.has_former_copy = False
             case GiveUpRestore():
@@ -391,6 +392,9 @@ class FakeEngine:
     def stop(self) -> None:
         self.stopped += 1
         self.is_running = False
+
+    def take_charge(self) -> None:
+        """Nobody stops it by hand."""
 
     def start(self) -> None:
         self.is_running = True

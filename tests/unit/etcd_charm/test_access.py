@@ -7,7 +7,8 @@ import json
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import Access, PeerUnit, UnitName, UserSpec
+from etcd_charm.cluster.clients import UserSpec
+from etcd_charm.cluster.facts import Access, PeerUnit, UnitName
 from etcd_charm.cluster.interfaces.access import (
     UNKNOWN,
     decide_access,
@@ -174,7 +175,7 @@ def test_a_revoked_certificate_is_on_the_list_and_its_user_goes(bench):
     assert json.loads(app_bag(state)["revoked"])[0]["cn"] == "alice"
     state = b.run(b.context.on.update_status(), state)
     assert len(b.engine.prepared[-1].revoked) == 1
-    assert b.engine.access[-1] == Access(True, (), ("alice",))
+    assert b.engine.access[-1] == Access(True, (), ("alice",), adds_issued=False)
 
 
 def test_one_of_two_certificates_may_go_and_the_user_stays(bench):
@@ -185,7 +186,9 @@ def test_one_of_two_certificates_may_go_and_the_user_stays(bench):
     action = b.context.on.action("revoke-client-certificate", params={"serial": serial})
     state = b.run(action, state)
     state = b.run(b.context.on.update_status(), state)
-    assert b.engine.access[-1] == Access(True, (UserSpec("alice", "all-keys", keeps_roles=True),))
+    assert b.engine.access[-1] == Access(
+        True, (UserSpec("alice", "all-keys", keeps_roles=True),), adds_issued=False
+    )
 
 
 def issue(b, state, **params):
@@ -422,7 +425,7 @@ def test_a_role_has_to_be_there_also_while_auth_is_off(bench):
     state = b.found(config={"auth-enabled": False})
     for role in ("readers", "all-keys", "root"):
         b.run(b.context.on.action("generate-client-certificates", params={"role": role}), state)
-    assert b.engine.users == [("operator", "readers")], "the others are made with auth"
+    assert b.engine.users == [("operator", role) for role in ("readers", "all-keys", "root")]
 
 
 def test_a_user_whose_role_changes_while_auth_is_off_does_not_keep_the_former_one(bench):

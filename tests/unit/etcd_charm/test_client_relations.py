@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, UserSpec
+from etcd_charm.cluster.clients import UserSpec
+from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.interfaces.client_grants import ClientRequest, decide_grants
 from etcd_charm.cluster.interfaces.client_messages import Asked, NotUnderstood, decode_requests
 from etcd_charm.cluster.settings import Settings
@@ -455,7 +456,9 @@ def test_restored_data_has_the_users_of_applications_from_its_first_moment_on(be
     source.write_bytes(b"x")
     state = change(state, resources={testing.Resource(name="snapshot", path=source)})
     b.run(b.context.on.action("restore", params={}), state)
-    assert b.engine.restored[-1].access == b.engine.access[-1]
+    assert b.engine.restored[-1].access == dataclasses.replace(
+        b.engine.access[-1], adds_issued=True
+    )
 
 
 def test_the_first_of_two_applications_with_one_name_or_overlapping_prefixes_wins(bench):

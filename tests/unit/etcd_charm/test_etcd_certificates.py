@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.clients import ClientGrant
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import ClientGrant
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.workload.certificates import KeyPair
 from etcd_charm.workload.engines.etcd import EtcdEngine

@@ -63,6 +63,9 @@ class Machine:
     def is_ready(self):
         return self.starts
 
+    def show(self, *names):
+        return {}
+
     def read_start_progress(self):
         return ""
 

@@ -8,7 +8,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
 from ops import testing
 
-from etcd_charm.cluster.facts import UserSpec
+from etcd_charm.cluster.clients import UserSpec
 from etcd_charm.cluster.steps import AddLearner, Promote, RestartMember, StartJoiner
 from etcd_charm.reconcile.relations.credentials import now
 from etcd_charm.workload.certificates import (

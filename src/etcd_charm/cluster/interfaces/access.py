@@ -17,7 +17,8 @@ import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Literal
 
-from etcd_charm.cluster.facts import Access, DataState, Facts, StandbyView, UserSpec
+from etcd_charm.cluster.clients import UserSpec
+from etcd_charm.cluster.facts import Access, DataState, Facts, StandbyView
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import KeepAccess
 from etcdwire.data_classes import frozen
@@ -107,7 +108,8 @@ def choose_access(facts: Facts) -> Access:
     urls = [url for member in view.members for url in member.client_urls] if view else []
     has_tls = bool(urls) and all(url.startswith("https://") for url in urls)
     is_enabled = facts.settings.auth_enabled and facts.settings.tls and has_tls
-    return Access(is_enabled, facts.clients.users, facts.clients.users_gone)
+    adds_issued = not is_on(facts.record.access)
+    return Access(is_enabled, facts.clients.users, facts.clients.users_gone, adds_issued)
 
 
 def decide_access(facts: Facts) -> AccessDecision:
@@ -214,7 +216,7 @@ def list_role_changes(
 
 def describe_roles(issued: str, present: Sequence[str]) -> str:
     """Return a user's roles in the cluster, and the certificate's own if that differs."""
-    text = _join(present)
+    text = _join(present) if present else "locked out: no role"
     return text if list(present) == [issued] else f"{text} (issued with role {issued})"
 
 

@@ -59,7 +59,9 @@ def decode_bucket(bag: Mapping[str, str], secret: Mapping[str, str]) -> Bucket |
         raise NeedsOperator(
             Code.BUCKET_UNUSABLE, "the related s3 provider names no bucket: set its option bucket"
         )
-    endpoint = bag.get("endpoint", "").strip().rstrip("/") or AMAZON
+    region = bag.get("region", "").strip()
+    amazon = f"https://s3.{region}.amazonaws.com.cn" if region.startswith("cn-") else AMAZON
+    endpoint = bag.get("endpoint", "").strip().rstrip("/") or amazon
     if "://" not in endpoint:
         endpoint = f"https://{endpoint}"
     if has_login(endpoint):
@@ -80,7 +82,7 @@ def decode_bucket(bag: Mapping[str, str], secret: Mapping[str, str]) -> Bucket |
         secret_key=secret_key,
         endpoint=endpoint,
         path=bag.get("path", "").strip().strip("/"),
-        region=bag.get("region", "").strip(),
+        region=region,
         uri_style=_URI_STYLES.get(bag.get("s3-uri-style", "").strip().lower(), ""),
         storage_class=bag.get("storage-class", "").strip(),
         headers=_decode_attributes(bag.get("attributes", "")),

@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Final
 
-from etcd_charm.cluster.facts import ClientGrant, Facts, MemberId, UserSpec
+from etcd_charm.cluster.clients import ClientGrant, UserSpec
+from etcd_charm.cluster.facts import Facts, MemberId
 from etcd_charm.cluster.interfaces.access import is_reserved
 from etcd_charm.cluster.interfaces.client_messages import Asked, Refusal
 from etcd_charm.cluster.settings import Settings

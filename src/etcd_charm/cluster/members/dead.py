@@ -27,7 +27,7 @@ def list_suspects(facts: Facts) -> dict[UnitName, MemberView]:
     view, record = facts.view, facts.record
     if not (facts.is_leader and facts.settings.dead_after_s) or record.restore or record.rebuild:
         return {}
-    if view is None or not view.has_quorum:
+    if view is None or not view.has_quorum or view.rival_urls:
         return {}
     members = {
         peer.unit: view.find(peer.unit, peer.peer_url)

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.facts import NO_MEMBER, DataState, Facts, MemberView, name_member
+from etcd_charm.cluster.manual_work import EDITED
 from etcd_charm.cluster.members.repair import find_damage, has_healthy_majority
 from etcd_charm.cluster.members.turns import holds_turn
 from etcd_charm.cluster.steps import (
@@ -137,6 +138,17 @@ def cannot_elect(facts: Facts) -> bool:
     return is_lasting and running > len(view.voters) // 2
 
 
+def _is_out_of_service(facts: Facts) -> bool:
+    """Whether only a restart lets this member take part again.
+
+    Its files were away for a while. Or no quorum answers, and it runs for a lost address or with
+    settings that the charm has since reset.
+    """
+    lacks_quorum = facts.view is None or not facts.view.has_quorum
+    is_outdated = facts.engine.has_lost_address or facts.engine.started_with == EDITED
+    return facts.engine.manual.has_files_back or (is_outdated and lacks_quorum)
+
+
 def _needs_another_engine(facts: Facts) -> bool:
     """Whether a trial was cut short, or the quorum is lost already and a rollback may bring it back."""
     return facts.engine.upgrade.is_on_trial or facts.view is None or not facts.view.has_quorum
@@ -173,6 +185,7 @@ EXEMPTIONS: Final = (
     Exemption((*RESTARTS, StopMember), _is_joining, Check.BOTH),
     Exemption(RESTARTS, _awaits_quorum, Check.BOTH),
     Exemption(RESTARTS, cannot_elect, Check.BOTH),
+    Exemption(RESTARTS, _is_out_of_service, Check.BOTH),
     Exemption((UpgradeMember,), _is_stopped, Check.BOTH),
     Exemption((UpgradeMember,), _needs_another_engine, Check.BOTH),
     Exemption(REPLACEMENTS, _is_joining, Check.TURN),

@@ -17,7 +17,7 @@ from etcd_charm.cluster.facts import (
     number_of,
 )
 from etcd_charm.cluster.members import guard
-from etcd_charm.cluster.members.moving import is_unreached
+from etcd_charm.cluster.members.moving import choose_announced_url, is_unreached
 from etcd_charm.cluster.members.rebuild import describe_hold
 from etcd_charm.cluster.members.rollout import is_restart_due
 from etcd_charm.cluster.steps import (
@@ -43,6 +43,7 @@ PROMOTE_SOON_S = 1
 """The promotion is the next change, so it needs the next hook."""
 UNREACHABLE_RETRY_S = 10
 """A cluster that does not answer is usually electing a leader; asking again is cheap."""
+REMOVED = "the cluster removed this member"
 LOCKED = Code.LOCKED_OUT.report("the data has auth on, and in plain http the charm cannot log in")
 
 
@@ -50,6 +51,9 @@ def decide_join(facts: Facts) -> Plan:
     """Decide for a unit with an empty data directory while the cluster exists."""
     view = facts.view
     if view is None and _is_nobody_left(facts):
+        if founder := _find_awaited_founder(facts):
+            reason = f"waiting for the member of {founder}"
+            return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
         return Plan(
             blocked=Code.BOOTSTRAP_LOST.report(
                 "the data is missing here and no other member is known"
@@ -62,6 +66,13 @@ def decide_join(facts: Facts) -> Plan:
         return _enter(facts, view)
     assert not member.name, "a member that has run is repaired, never started on empty data"
     return _start_entered(facts, member)
+
+
+def _find_awaited_founder(facts: Facts) -> str:
+    """Return the founder, for a unit without data: the cluster ID may arrive before its databag."""
+    claim = facts.record.claim
+    is_awaited = claim is not None and claim.unit in facts.units_alive - {facts.unit}
+    return claim.unit if claim and is_awaited and facts.engine.is_homeless else ""
 
 
 def _start_entered(facts: Facts, member: MemberView) -> Plan:
@@ -246,7 +257,7 @@ def _describe_unheard(facts: Facts) -> str:
 
 def _decide_removed() -> Plan:
     return Plan(
-        steps=(SetDataAside("the cluster removed this member"),),
+        steps=(SetDataAside(REMOVED),),
         waiting=Waiting("removed from the cluster, joining again", WokenBy.TIMER, PROMOTE_SOON_S),
     )
 
@@ -265,9 +276,10 @@ def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
     is_moving = facts.peer_url not in member.peer_urls
     if is_moving and not is_listening(facts):
         return None  # a learner too restarts first: where it is listed, it may never catch up
-    if is_moving and not is_unreached(facts):
+    url = choose_announced_url(facts)
+    if url not in member.peer_urls and not is_unreached(facts):
         return Plan(
-            steps=(*_announce(member, facts), *_call_learners(facts, member)),
+            steps=(UpdateMember(member.member_id, url), *_call_learners(facts, member)),
             waiting=Waiting("announcing a new address", WokenBy.TIMER, PROMOTE_SOON_S),
         )
     if member.is_learner and (facts.engine.is_ready or not is_restart_due(facts)):

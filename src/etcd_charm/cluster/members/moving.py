@@ -24,6 +24,19 @@ def list_moves(facts: Facts) -> frozenset[str]:
     )
 
 
+def choose_announced_url(facts: Facts) -> str:
+    """Return the URL to list this member with.
+
+    The engines refuse a URL that another member still has, so machines that have swapped addresses would
+    wait for each other. A zero before the port makes another URL for the same place.
+    """
+    others = [one for one in facts.view.members if one != facts.member] if facts.view else []
+    if not any(facts.peer_url in one.peer_urls for one in others):
+        return facts.peer_url
+    host, _, port = facts.peer_url.rpartition(":")
+    return f"{host}:0{port}"
+
+
 def is_unreached(facts: Facts) -> bool:
     """Whether this member stays where it is listed, because no other unit has reached its new place.
 

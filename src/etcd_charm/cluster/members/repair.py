@@ -51,6 +51,12 @@ LOG_RESERVE_BYTES: Final = 192 << 20
 NEXT_STEP_S: Final = 1
 ELECTION_RETRY_S: Final = 10
 SALVAGE: Final = "run restore; without a snapshot, run restore salvage=true"
+FILES_LOST: Final = "its open files were moved or destroyed"
+RESCUE: Final = {
+    "raftkv": "move them back, or run snapshot, then restore. Do not restart it first",
+    # etcd reads a snapshot by path, and goes on writing to the files that it has open.
+    "etcd": "stop it, move them back and run resume, or run restore",
+}
 
 
 def find_damage(facts: Facts) -> Damage | None:
@@ -58,7 +64,8 @@ def find_damage(facts: Facts) -> Damage | None:
     engine, view, own = facts.engine, facts.view, facts.member
     if engine.data is DataState.DAMAGED:
         return engine.damage
-    if engine.data is DataState.NEW and own is not None and own.name:
+    has_run = engine.manual.has_lost_files or (own is not None and own.name)
+    if engine.data is DataState.NEW and has_run:
         return Damage(Cause.EMPTY)
     if view is None or not view.has_quorum:
         return None
@@ -126,12 +133,18 @@ def has_healthy_majority(facts: Facts, view: ClusterView) -> bool:
 
 
 def _decide_without_majority(facts: Facts, damage: Damage) -> Plan:
-    view = facts.view
+    view, has_lost_files = facts.view, facts.engine.manual.has_lost_files
     is_untried = facts.engine.upgrade.is_pending and facts.unit not in refresh.list_failures(facts)
-    if is_untried and damage.cause is Cause.DAMAGED:
+    if is_untried and damage.cause is Cause.DAMAGED and not has_lost_files:
         # A faulty engine can call sound data damaged on every member, so a rollback must get through.
         waiting = Waiting(f"{damage}: trying the staged engine", WokenBy.TIMER, NEXT_STEP_S)
         return Plan(steps=(refresh.make_upgrade(facts),), waiting=waiting)
+    if has_lost_files and _is_only_copy(facts):
+        return Plan(
+            blocked=replace(
+                Code.DATA_LOST.report(FILES_LOST), remedy=RESCUE[facts.settings.engine]
+            )
+        )
     if _is_only_copy(facts):
         lost = Code.DATA_LOST.report(f"{damage}, and no other member has a copy")
         return Plan(blocked=replace(lost, remedy=SALVAGE) if can_salvage(facts) else lost)
@@ -141,11 +154,11 @@ def _decide_without_majority(facts: Facts, damage: Damage) -> Plan:
     ):
         reason = f"{damage}: waiting for a healthy majority"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, ELECTION_RETRY_S))
-    return Plan(
-        blocked=Code.REPAIR_NEEDS_MAJORITY.report(
-            f"{damage}, and the members that answer are no majority"
-        )
-    )
+    cause = FILES_LOST if has_lost_files else str(damage)
+    if has_lost_files and facts.settings.engine == "raftkv":
+        cause += " (run snapshot before a restart)"
+    text = f"{cause}, and the members that answer are no majority"
+    return Plan(blocked=Code.REPAIR_NEEDS_MAJORITY.report(text))
 
 
 def _is_only_copy(facts: Facts) -> bool:

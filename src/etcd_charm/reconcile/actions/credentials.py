@@ -140,11 +140,9 @@ def _issue(context: ActionContext, event: ops.ActionEvent) -> dict[str, bytes]:
     issued = credentials.describe_issued(leaf.certificate)
     if credentials.precedes_revocation(issued, juju.revoking):
         raise ActionRefused(BEING_REVOKED.format(name=name))
-    # Else the user is made once auth is on. A role of the operator's has to be there before.
-    is_checked = role not in (ALL_KEYS, ROOT) and facts.view.standby is None
-    if is_on(facts.record.access) or is_checked or name in _list_users(context, facts):
+    if facts.view.standby is None or name in _list_users(context, facts):
         context.workload.maintenance.set_role(list_urls(demand_view(facts)), name, role)
-    elif facts.view.standby is not None and juju.settings.has_auth:
+    elif juju.settings.has_auth:
         event.set_results({"warning": NO_USER_YET.format(name=name, role=role)})
     _remember(context, leaf.certificate, role)
     urls, public = list_client_urls(facts.view), list_public_urls(facts)

@@ -185,7 +185,7 @@ def pause(context: ActionContext, event: ops.ActionEvent) -> None:
             context.carry_out()
         event.set_results({"output": "paused already"})
         return
-    if event.load_params(ForceParams).force:
+    if event.load_params(ForceParams).force or facts.engine.manual.stop:
         _stop_for_pause(context, event, facts)
         return
     _demand_spare(facts)
@@ -246,7 +246,9 @@ def _stop_for_pause(context: ActionContext, event: ops.ActionEvent, facts: Facts
         if transferee is not None and not transferee.is_full:
             context.workload.api.transfer_leadership(facts.serving_url, transferee.member_id)
     with context.reconciler.try_pause():
-        problem = context.reconcile() or _find_lost_quorum(context, event)
+        problem = context.reconcile()
+        if not problem and not facts.engine.manual.stop:
+            problem = _find_lost_quorum(context, event)
     problem = problem or _remember_pause(context, was_running=facts.engine.is_running)
     if problem:
         context.reconcile()
@@ -290,6 +292,7 @@ def _find_lost_quorum(context: ActionContext, event: ops.ActionEvent) -> str:
 
 def resume(context: ActionContext, event: ops.ActionEvent) -> None:
     context.workload.store.change(paused=False)
+    context.workload.service.take_charge()
     context.carry_out()
     event.set_results({"output": context.reconciler.describe().message})
 
@@ -367,7 +370,7 @@ def bootstrap_again(context: ActionContext, event: ops.ActionEvent) -> None:
         )
         raise ActionRefused(f"{what}: confirm that with {parameter}")
     bag[bags.CLAIM] = bags.encode_claim(Claim(juju.unit, make_token(), juju.settings.engine))
-    bag[bags.CLUSTER_ID] = ""
+    bags.write_cluster_id(bag, "", facts.now_s)
     bag[bags.ACCESS] = UNKNOWN if has_data else ""
     context.reconciler.wake("founding again")
     text = f"{juju.unit} founds the cluster in its next hook"

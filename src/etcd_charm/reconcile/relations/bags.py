@@ -5,18 +5,19 @@ here: secrets are named by their identifiers.
 """
 
 import json
+import logging
 from collections.abc import Iterable, Mapping, MutableMapping
 from dataclasses import asdict
 from dataclasses import fields as list_fields
 from typing import Any, Final
 
 from etcd_charm.cluster.backups.records import SnapshotRecord
+from etcd_charm.cluster.clients import ClientGrant
 from etcd_charm.cluster.damage import AccessRepair
 from etcd_charm.cluster.facts import (
     NO_MEMBER,
     AppRecord,
     Claim,
-    ClientGrant,
     MemberId,
     OwnRecord,
     PeerUnit,
@@ -29,13 +30,18 @@ from etcd_charm.cluster.facts import (
     UnitName,
     Upgrade,
 )
+from etcd_charm.cluster.notices import ClusterIdChange
 from etcd_charm.cluster.settings import Option
 from etcdwire.data_classes import frozen
+
+logger = logging.getLogger(__name__)
 
 CLAIM: Final = "claim"
 TURN: Final = "turn"
 LEADER: Final = "leader"
 CLUSTER_ID: Final = "cluster-id"
+FORMER_CLUSTER_ID: Final = "former-cluster-id"
+"""The cluster ID before the present one, and when it ended: JSON."""
 AUTHORITIES: Final = "authorities"
 CONSUMERS: Final = "consumers"
 FOLDER: Final = "folder"
@@ -56,6 +62,8 @@ REFRESH: Final = "refresh"
 ACCESS: Final = "access"
 ACCESS_REPAIR: Final = "access-repair"
 """When the charm last restored its users and roles, and what had changed: JSON."""
+LAST_ROLES: Final = "last-roles"
+"""The roles that the user of each issued certificate was last seen with: JSON."""
 DEAD_UNITS: Final = "dead-units"
 """The units whose members the charm has removed as dead, or is about to."""
 SNAPSHOT: Final = "snapshot"
@@ -126,6 +134,8 @@ UNLISTED_DATA: Final = "unlisted-data"
 """`yes` while this unit has data that came with its storage, and has not seen its member yet."""
 REPAIRED: Final = "repaired"
 """When this unit last replaced its data, as Unix time."""
+NOTICES: Final = "notices"
+"""This unit's `Notices` as JSON."""
 DIVERGED: Final = "diverged"
 """IDs of the members that differed from a majority when this unit last ran `check-consistency`."""
 PAUSED: Final = "paused"
@@ -253,6 +263,16 @@ def encode_access_repair(repair: AccessRepair) -> str:
     return json.dumps({"at": str(repair.at_s), "drift": repair.drift})
 
 
+def decode_last_roles(bag: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
+    """Return the roles of certificates' users, by name."""
+    return {name: tuple(roles) for name, roles in json.loads(bag.get(LAST_ROLES) or "{}").items()}
+
+
+def encode_last_roles(roles: Mapping[str, tuple[str, ...]]) -> str:
+    """Return that as the databag holds it."""
+    return json.dumps(roles, sort_keys=True) if roles else ""
+
+
 @frozen
 class Issued:
     """A client certificate, without its key."""
@@ -339,6 +359,24 @@ def write(bag: MutableMapping[str, str], content: Mapping[str, str]) -> None:
             bag[key] = value
 
 
+def write_cluster_id(bag: MutableMapping[str, str], cluster_id: str, now_s: int) -> None:
+    """Record the cluster's ID, or "" while the next one is not known. Every change is reported."""
+    former = bag.get(CLUSTER_ID, "")
+    if former == cluster_id:
+        return
+    bag[CLUSTER_ID] = cluster_id
+    if former:
+        bag[FORMER_CLUSTER_ID] = json.dumps({"id": former, "at": str(now_s)})
+    if cluster_id and (change := decode_id_change(bag)):
+        logger.warning("the cluster ID is now %s, and was %s", cluster_id, change.former)
+
+
+def decode_id_change(bag: Mapping[str, str]) -> ClusterIdChange | None:
+    """Return the last change of the cluster ID."""
+    fields = decode_object(bag, FORMER_CLUSTER_ID)
+    return ClusterIdChange(fields["id"], int(fields["at"])) if fields else None
+
+
 def decode_object(bag: Mapping[str, str], key: str) -> dict[str, str]:
     """Return an object of texts that a key holds as JSON; an absent key is an empty object."""
     text = bag.get(key, "")
@@ -360,6 +398,7 @@ def decode_record(bag: Mapping[str, str]) -> AppRecord:
     return AppRecord(
         claim=decode_claim(bag),
         cluster_id=bag.get(CLUSTER_ID, ""),
+        cluster_id_change=decode_id_change(bag),
         leader=bag.get(LEADER, ""),
         restore=decode_restore(bag),
         restore_failure=bag.get(RESTORE_FAILURE, ""),
@@ -371,6 +410,7 @@ def decode_record(bag: Mapping[str, str]) -> AppRecord:
         snapshot=decode_snapshot(bag),
         access=bag.get(ACCESS, ""),
         access_repair=decode_access_repair(bag),
+        last_roles=decode_last_roles(bag),
         dead_units=frozenset(map(UnitName, bag.get(DEAD_UNITS, "").split())),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         refresh=decode_refresh(bag),
@@ -412,6 +452,7 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         has_bad_disk=bool(bag.get(BAD_DISK)),
         is_paused=bag[PAUSED] == "yes" if PAUSED in bag else None,
         repaired_s=int(bag.get(REPAIRED) or "0"),
+        notices=json.loads(bag.get(NOTICES) or "{}"),
         has_low_disk=bool(bag.get(LOW_DISK)),
         lacks_room_for_copy=bool(bag.get(NO_ROOM_FOR_COPY)),
         has_not_started=bool(bag.get(NOT_STARTED)),

@@ -20,8 +20,9 @@ from typing import Final
 
 import ops
 
+from etcd_charm.cluster.clients import ClientGrant, ClientRefusal
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import ClientGrant, ClientRefusal, ClusterView, Facts
+from etcd_charm.cluster.facts import ClusterView, Facts
 from etcd_charm.cluster.interfaces.access import is_limited_user, list_deleted
 from etcd_charm.cluster.interfaces.client_grants import (
     INCOMPLETE,

@@ -1,11 +1,15 @@
 """Publishing relation data; only what has changed, because each write triggers hooks."""
 
+import json
+import logging
 import secrets
+import time
 from collections.abc import Iterable
 
 import ops
 
 from charms.etcd.v0.etcd_relations import DbMessage, ProxyMessage
+from etcd_charm.cluster.clients import UserSpec
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.etcd_space import lacks_room_for_copy
@@ -20,7 +24,7 @@ from etcd_charm.cluster.facts import (
     Rotation,
 )
 from etcd_charm.cluster.interfaces import consumers, rotation, tls
-from etcd_charm.cluster.interfaces.access import is_on, is_user
+from etcd_charm.cluster.interfaces.access import is_on, is_user, list_role_changes
 from etcd_charm.cluster.members import rebuild, restore
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.settings import Option, Settings
@@ -35,6 +39,8 @@ from etcd_charm.reconcile.relations.endpoints import (
     list_relations,
 )
 from etcd_charm.workload.engines.interface import Prepared
+
+logger = logging.getLogger(__name__)
 
 
 class Publisher:
@@ -65,7 +71,7 @@ class Publisher:
         if writes.releases_claim:
             bag[bags.CLAIM] = ""
         if writes.cluster_id is not None:
-            bags.write(bag, {bags.CLUSTER_ID: writes.cluster_id})
+            bags.write_cluster_id(bag, writes.cluster_id, int(time.time()))
         if writes.leader is not None:
             bags.write(bag, {bags.LEADER: writes.leader})
         if writes.access is not None:
@@ -113,6 +119,20 @@ class Publisher:
             content[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, juju.revoked)
             content[bags.REVOKING] = credentials.limit_revoking(bag) if juju.revoking else ""
         bags.write(bag, content)
+
+    def write_last_roles(self, users: Iterable[UserSpec]) -> None:
+        """Record the roles of certificates' users, so that a restore readmits nobody. Leader only."""
+        relation = self._peer_relation
+        if relation is None or not self._charm.unit.is_leader():
+            return
+        bag = relation.data[self._charm.app]
+        before = bags.decode_last_roles(bag)
+        after = {user.name: user.last_roles for user in users if user.last_roles is not None}
+        for line in list_role_changes(
+            {name: before.get(name, after[name]) for name in after}, after
+        ):
+            logger.info("roles have changed: %s", line)
+        bags.write(bag, {bags.LAST_ROLES: bags.encode_last_roles(after)})
 
     def keep_options(self, juju: JujuFacts) -> dict[str, Option]:
         """Record options of which none is wrong, so that a wrong one changes nothing.
@@ -162,6 +182,7 @@ class Publisher:
             bags.INTERNAL_ERROR: facts.engine.internal_error,
             bags.ENGINE: bags.encode_refresh(facts.engine.upgrade),
             bags.REPAIRED: _number(facts.engine.repairs.last_s),
+            bags.NOTICES: json.dumps(facts.engine.notices) if facts.engine.notices else "",
             bags.PAUSED: "yes" if facts.engine.is_paused else "no",
             bags.REACHED: " ".join(sorted(facts.reached)),
             bags.ROTATION_STEP: rotation.describe_step(facts),
@@ -336,7 +357,9 @@ def _describe_start(facts: Facts) -> str:
 
 def _list_let_in(juju: JujuFacts, facts: Facts) -> frozenset[str]:
     """Return which certificates of `etcd-client` the engine lets in: etcd has to restart for it."""
-    is_idle = facts.engine.is_paused or facts.engine.data in UNUSABLE
+    is_idle = (
+        facts.engine.is_paused or bool(facts.engine.manual.stop) or facts.engine.data in UNUSABLE
+    )
     is_stopped = is_idle and not facts.engine.is_running  # its start reads them
     is_followed = juju.settings.engine == "raftkv" or is_stopped or _is_followed(facts)
     return juju.trusted_clients if is_followed else juju.shown.client_trust

@@ -163,6 +163,13 @@ def write_scripts(paths: Paths, files: Rendered) -> None:
     service.keep_files(paths, service.WATCH, script, service.renew_watch)
 
 
+def write_peer_urls(paths: Paths, wanted: Wanted) -> None:
+    """Tell raftkvd where the other units are. Without a quorum, its member list cannot follow them."""
+    if wanted.settings.engine == "raftkv":
+        lines = "".join(f"{name}={url}\n" for name, url in sorted(wanted.peer_urls))
+        host.write_file(paths.peer_urls, lines, mode=0o640, group=USER)
+
+
 def write_service(paths: Paths, engine: Engine, files: Rendered) -> None:
     """Write what the member starts with from now on, also after a reboot."""
     host.write_file(paths.config, files.config, mode=0o640, group=USER)

@@ -116,6 +116,8 @@ class Wanted:
     trusts_related: bool = True
     """All members' units trust the related authority: its certificate may be shown."""
     followed: Followed | None = None
+    peer_urls: tuple[tuple[str, str], ...] = ()
+    """The member name and the present peer URL of each other unit."""
 
 
 @frozen

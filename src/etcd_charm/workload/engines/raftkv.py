@@ -7,11 +7,12 @@ from typing import Final
 
 from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.identity import Identity
+from etcd_charm.cluster.members.versions import parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.time_limits import extend_limit
 from etcd_charm.workload.engines import install, log_heads
-from etcd_charm.workload.engines.builds import COMPLETE_MARK, CURRENT, Builds
+from etcd_charm.workload.engines.builds import COMPLETE_MARK, CURRENT, Builds, read_version
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
@@ -69,6 +70,8 @@ class RaftkvEngine(Engine):
         options: dict[str, object] = {"enable-v2": True}
         if not settings.early_compaction:  # engines before 0.3.0 do not know the key
             options["early-compaction"] = False
+        if parse_version(read_version(self._link) or "0.0") >= (0, 5):
+            options["peer-urls-file"] = str(self._paths.peer_urls)
         if settings.audit_log != "off":
             options["audit-log"] = str(self._paths.audit_log)
             options["audit-log-reads"] = settings.audit_log == "all"

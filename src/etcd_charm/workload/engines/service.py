@@ -109,16 +109,19 @@ class Service:
     def read_start_progress(self) -> str:
         """Return what the engine says of a start that takes long, or that fails again and again.
 
-        Nothing once it is ready.
+        Nothing once it is ready, unless it is receiving a snapshot.
         """
         try:
-            found = host.read_properties(self.name, "ActiveState", "StatusText", "NRestarts")
+            found = host.read_properties(
+                self.name, "ActiveState", "SubState", "StatusText", "NRestarts"
+            )
         except host.ProgramFailed:
             return ""
-        if found.get("ActiveState") not in ("activating", "failed"):
-            return ""
         text = found.get("StatusText", "")
-        if text:
+        if found.get("ActiveState") not in ("activating", "failed"):
+            return text if text.startswith("receiving a snapshot") else ""
+        # The text outlasts its process, and older engines say `serving` before they do.
+        if text and found.get("SubState") != "auto-restart" and not text.startswith("serving"):
             return f"starting: {text}"
         if found.get("ActiveState") == "failed" or found.get("NRestarts", "0") != "0":
             return f"{self.name} does not start: {self.read_last_words()}"
@@ -149,13 +152,16 @@ class Service:
         return list(runs.values())[-2:]
 
     def _read_state(self) -> str:
-        """Return systemd's word for the service.
+        return self.show("ActiveState").get("ActiveState", "")
+
+    def show(self, *names: str) -> Mapping[str, str]:
+        """Return properties of the service.
 
         Raises:
             Retry: systemd does not answer. The member may be running, so nothing may touch its data.
         """
         try:
-            return host.read_properties(self.name, "ActiveState").get("ActiveState", "")
+            return host.read_properties(self.name, *names)
         except host.ProgramFailed as error:
             raise Retry(f"systemd does not say whether {self.name} runs: {error}") from error
 
@@ -187,21 +193,14 @@ class Service:
         Raises:
             Retry: systemd does not answer.
         """
-        try:
-            found = host.read_properties(self.name, "ActiveState", "SubState", "NRestarts", "Job")
-        except host.ProgramFailed as error:
-            raise Retry(f"systemd does not say whether {self.name} runs: {error}") from error
+        found = self.show("ActiveState", "SubState", "NRestarts", "Job")
         has_ended = found["ActiveState"] in ("inactive", "failed") and not found["Job"]
         if has_ended or found["SubState"] == "auto-restart" or found["NRestarts"] != "0":
             return Start.CRASHED
         return Start.READY if found["ActiveState"] == "active" else Start.UNDER_WAY
 
     def wait_ready(self, wait_s: float) -> bool:
-        """Wait for the engine to be ready, or to have ended.
-
-        A removed etcd ends well, which sets a timer. A hook that outlasted it would be followed by the
-        timer's, again and again, and never by those that tell this unit of its peers.
-        """
+        """Wait for the engine to be ready, or to have ended."""
         deadline_s = time.monotonic() + wait_s
         while time.monotonic() < deadline_s:
             state = self._read_state()

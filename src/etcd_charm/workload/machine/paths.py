@@ -126,6 +126,31 @@ class Paths:
         return self.root / "run/etcd-charm/etcd.conf.yml"
 
     @property
+    def last_stop(self) -> Path:
+        """A file that the wake script touches whenever the engine ends. No reboot keeps it."""
+        return self.root / "run/etcd-charm/last-stop"
+
+    @property
+    def crashes(self) -> Path:
+        """The Unix times of the engine's last crashes, from the same script."""
+        return self.root / "run/etcd-charm/crashes"
+
+    @property
+    def in_charge(self) -> Path:
+        """Exists while the member is the charm's to start: see `workload.manual_work`."""
+        return self.root / "run/etcd-charm/in-charge"
+
+    @property
+    def edited(self) -> Path:
+        """The last hand-edited version of each file that the charm has overwritten."""
+        return self.var / "edited"
+
+    @property
+    def peer_urls(self) -> Path:
+        """Where Juju has the other units now. raftkvd rereads it."""
+        return self.etc / "peer-urls"
+
+    @property
     def needrestart(self) -> Path:
         """What keeps needrestart from restarting members after an update of the system."""
         return self.root / "etc/needrestart/conf.d/etcd-charm.conf"

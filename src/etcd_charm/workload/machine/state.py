@@ -6,6 +6,7 @@ the cluster. Released charms read the same file after a rollback, so keys keep t
 
 import json
 import logging
+import time
 from collections.abc import Callable
 from dataclasses import asdict, field, fields, replace
 from pathlib import Path
@@ -14,13 +15,14 @@ from typing import Any, Concatenate, Final, ParamSpec
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition
 from etcd_charm.cluster.errors import FULL_DISK
 from etcd_charm.cluster.facts import MemberId
+from etcd_charm.cluster.notices import Notice
 from etcd_charm.cluster.settings import Option
 from etcd_charm.workload.machine import host
 from etcdwire.data_classes import frozen
 
 logger = logging.getLogger(__name__)
 
-VERSION: Final = 4
+VERSION: Final = 5
 """Each version adds fields, which earlier files get by default. Version 1 names no version."""
 
 
@@ -149,6 +151,12 @@ class UnitState:
     """Hash of the bucket, keys and all, that was last asked whether it can be used."""
     bucket_asked_s: int = 0
     bucket_problem: str = ""
+    notices: dict[str, int] = field(default_factory=dict)
+    """See `cluster.notices`."""
+    file_digests: dict[str, str] = field(default_factory=dict)
+    """The SHA-256 of the configuration and of each certificate as the charm wrote it, by file name."""
+    data_created: str = ""
+    """The birth time of the directory `member`. It changes when somebody replaces that directory."""
 
 
 def _encode(state: UnitState) -> str:
@@ -232,6 +240,10 @@ class StateStore:
         except OSError as error:
             if error.errno not in FULL_DISK:
                 raise
+
+    def add_notice(self, notice: Notice, at_s: int = 0) -> None:
+        """Have the status report an event, which by default happens now."""
+        self.note(notices={**self.load().notices, notice.name: at_s or int(time.time())})
 
     def demand_room(self) -> None:
         """Raise `OSError` if a change could not be written now."""

@@ -13,9 +13,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.disk import DISK_FULL_INODES, Disk
+from etcd_charm.cluster.disk import DISK_FULL_BYTES, DISK_FULL_INODES, Disk
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DataState
+from etcd_charm.cluster.notices import Notice
 from etcd_charm.workload.machine import damage_file, host
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import StateStore
@@ -166,6 +167,7 @@ class DataDirectory:
             former_home=str(home),
             home_was_mount=target.is_mount(),
             moving_to="",
+            data_created="",
         )
         self._link(target / DATA)
 
@@ -190,6 +192,8 @@ class DataDirectory:
             is_read_only=bool(system.f_flag & os.ST_RDONLY),
             lacks_inodes=counts_inodes and system.f_favail < DISK_FULL_INODES,
             is_local=home == self._paths.local,
+            is_root_full=home != self._paths.local
+            and shutil.disk_usage(self._paths.root).free < DISK_FULL_BYTES,
         )
 
     def mark(self, home: Path, token: str) -> None:
@@ -236,6 +240,8 @@ class DataDirectory:
             return
         home = self.choose_home(storage)
         with suppress(OSError):  # the status reports a disk that is full or read-only
+            if not self._paths.data.is_symlink():
+                self._store.add_notice(Notice.DATA_PATH)
             self._link(home / DATA)
             if home == self._paths.local:
                 host.ensure_directory(home, mode=0o755)
@@ -284,6 +290,8 @@ class DataDirectory:
         link = self._paths.data
         if link.is_symlink() and link.readlink() == data:
             return
+        if link.is_dir() and not link.is_symlink():  # somebody has put data in its place
+            link.replace(link.with_name(f"aside-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"))
         fresh = link.with_name(".data")
         fresh.unlink(missing_ok=True)
         fresh.symlink_to(data)

@@ -14,6 +14,7 @@ from localjuju.machines.keeper import MachineKeeper
 from localjuju.models.model_host import ModelHost
 from localjuju.records import deployment, leadership
 from localjuju.records.entities import Machine, Records, Storage
+from localjuju.records.network.addresses import renumber
 from localjuju.units.agent import UnitAgent
 from localjuju.units.agent_faults import AgentFaults
 from localjuju.units.hook_tools.flags import Arguments, option, switch
@@ -28,6 +29,7 @@ def fault(session: Session) -> int:
     """Make a machine fail, or mend it.
 
     juju fault crash UNIT…                     cut the power; start switches it on again
+    juju fault new-address UNIT…               the same, and it comes back with another address
     juju fault freeze UNIT…                    stop all processes; thaw lets them go on
     juju fault partition UNIT… [--in|--out]    pull the network plug, or lose packets one way
     juju fault disk-full UNIT…                 fill the unit's storage (loop or tmpfs)
@@ -92,6 +94,17 @@ def _crash(session: Session, host: ModelHost, number: str, args: Arguments) -> N
         lambda: host.book.records.machines[number].agent.current == "down",
         STOP_SECONDS,
     )
+
+
+def _new_address(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
+    """Cut the power, and let the machine's DHCP leases lapse."""
+    _crash(session, host, number, args)
+    fresh = session.controller.network.take_address()
+    with host.book.change() as records:
+        machine = records.machines[number]
+        machine.address, *machine.further_addresses = renumber(machine.addresses, fresh)
+    for keeper in list(host.keepers.values()):
+        keeper.write_hosts()
 
 
 def _start(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
@@ -260,6 +273,7 @@ def _list_agents(host: ModelHost, number: str) -> list[UnitAgent]:
 
 VERBS: dict[str, Verb] = {
     "crash": _crash,
+    "new-address": _new_address,
     "start": _start,
     "freeze": _freeze,
     "thaw": _thaw,

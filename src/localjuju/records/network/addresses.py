@@ -54,6 +54,11 @@ def list_addresses(address: str, network: object, subnets: int = 1) -> list[str]
     return [one if family == 4 else ipv6_of(one) for one in given for family in families]
 
 
+def renumber(addresses: list[str], fresh: str) -> list[str]:
+    """Return a machine's addresses in the same subnets and families, with the host number of another."""
+    return [one.rstrip("0123456789") + str(host_number(fresh)) for one in addresses]
+
+
 def is_ipv6(address: str) -> bool:
     """Say of which family an address is."""
     return ":" in address

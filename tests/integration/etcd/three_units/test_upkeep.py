@@ -243,7 +243,7 @@ def test_a_member_whose_disk_was_emptied_joins_anew(juju, service, keys, writer)
     before = {row["id"] for row in json.loads(juju.run(unit, "members").results["members"])}
     juju.exec(
         f"systemctl stop {service}; rm -rf $(readlink /var/lib/etcd-charm/data)/*; "
-        "JUJU_DISPATCH_PATH=hooks/update-status ./dispatch",
+        f"systemctl start {service}; JUJU_DISPATCH_PATH=hooks/update-status ./dispatch",
         unit=unit,
     )
 

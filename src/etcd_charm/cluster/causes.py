@@ -1,0 +1,56 @@
+"""Causes of an outage that lie in the machines: their addresses, clocks and root disks.
+
+The status names them before their symptoms, which look like those of dead machines.
+"""
+
+import datetime as dt
+from collections.abc import Iterator
+from dataclasses import replace
+
+from etcd_charm.cluster.conditions import Code, Condition
+from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.members.moving import list_moves
+from etcd_charm.cluster.urls import host_of
+
+
+def list_causes(facts: Facts) -> list[Condition]:
+    """Return what this unit can see of them."""
+    return [*_list_new_address(facts), *_list_clocks(facts), *_list_root_disk(facts)]
+
+
+def _list_new_address(facts: Facts) -> Iterator[Condition]:
+    """Name changed addresses as the cause of a missing quorum."""
+    view = facts.view
+    if view is not None and view.has_quorum:
+        return
+    listed = {host_of(url) for one in view.members for url in one.peer_urls} if view else set()
+    moves = {url for url in list_moves(facts) if host_of(url) not in listed}
+    moved = [peer.unit for peer in facts.peers if peer.peer_url in moves]
+    moved += [facts.unit] if facts.engine.is_listed_elsewhere else []
+    text = f"new address on {', '.join(sorted(moved))}"
+    if moved and facts.settings.engine == "etcd":
+        yield Code.ADDRESSES_CHANGED.report(f"{text}, and no quorum")
+    elif moved:  # at the level of the missing quorum, so that it leads the status line
+        note = Code.STARTING.report(f"{text}: members are reconnecting by themselves")
+        yield replace(note, level=Code.NO_QUORUM.level)
+
+
+def _list_clocks(facts: Facts) -> Iterator[Condition]:
+    """Suspect this machine's clock if it disagrees with all others, and otherwise theirs."""
+    names = sorted(one.name for one in facts.other_voters if one.has_untimely_certificate)
+    if not names or facts.clock_error:
+        return
+    problem = f"certificate of {', '.join(names)} expired or not yet valid"
+    if len(names) < len(facts.other_voters):
+        yield Code.DEGRADED.report(f"{problem}: check its clock")
+    else:
+        now = dt.datetime.fromtimestamp(facts.now_s, dt.timezone.utc)
+        yield Code.CLOCK_WRONG.report(
+            f"{problem}: check the clock of {facts.unit}, which says {now:%Y-%m-%d %H:%M} UTC"
+        )
+
+
+def _list_root_disk(facts: Facts) -> Iterator[Condition]:
+    """Without room there, systemd cannot create the private /tmp that a start needs."""
+    if facts.engine.disk.is_root_full and not facts.engine.is_ready:
+        yield Code.WRITE_FAILED.report(f"root disk of {facts.unit} full")

@@ -1,0 +1,29 @@
+"""What the times of a member's crashes say about it."""
+
+from collections.abc import Sequence
+from typing import Final
+
+REPEATED: Final = 3
+WINDOW_S: Final = 3600
+"""So many crashes within this time are reported, even if the member has recovered from each."""
+RECENT_S: Final = 60
+"""Only one crash a minute triggers a hook, so a unit polls for this long after each."""
+POLL_S: Final = 15
+STABLE_S: Final = 10
+
+
+def are_repeated(crashes_s: Sequence[int]) -> bool:
+    """Whether the last crash was one of several."""
+    return len(crashes_s) >= REPEATED and crashes_s[-1] - crashes_s[-REPEATED] < WINDOW_S
+
+
+def is_recent(crashes_s: Sequence[int], now_s: int) -> bool:
+    """Whether another crash might not trigger a hook."""
+    return bool(crashes_s) and 0 <= now_s - crashes_s[-1] < RECENT_S
+
+
+def have_ended(crashes_s: Sequence[int], now_s: int) -> bool:
+    """Whether the member has now run twice as long as it did between its last two crashes."""
+    if len(crashes_s) <= 1:
+        return False
+    return now_s - crashes_s[-1] >= max(STABLE_S, 2 * (crashes_s[-1] - crashes_s[-2]))
