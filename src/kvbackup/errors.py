@@ -28,6 +28,10 @@ class DeniedError(BackupError):
     """The storage does not allow a request with these credentials."""
 
 
+class RetiredKeyError(BackupError):
+    """Another writer has changed the repository's key."""
+
+
 @frozen
 class Terms:
     """What a front end calls its settings and commands. Messages use them to name the remedy."""
@@ -48,6 +52,8 @@ class Terms:
     settings: str = "the bucket's settings"
     add_key: str = ""
     """How to read an object that has an earlier key, if not by `set_key`."""
+    restore: str = "restore {}"
+    """The command that restores a state, given the words that name it."""
 
 
 PLAIN_TERMS = Terms()

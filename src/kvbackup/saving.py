@@ -80,8 +80,9 @@ def _choose_branch(client: Client, repository: Repository, cluster_id: int) -> s
     """Return the cluster's branch. It begins a new one if it is behind its own backups."""
     branch = repository.find_branch(cluster_id)
     history = name_history(cluster_id, branch)
-    own = [one.base.revision for one in repository.list_continued() if one.history == history]
-    stored = max([find_end(repository.list_segments(history)), *own])
+    stored = max(
+        repository.find_snapshot_revision(history), find_end(repository.list_segments(history))
+    )
     if 0 < _look(client)[1] < stored:  # in this order, because an archiver may be uploading
         branch = make_branch(branch, int(time.time()), 0)
         repository.begin(name_history(cluster_id, branch))

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from kvbackup.errors import BackupError
+from kvbackup.repository.layout import SEQUENCE
 from kvbackup.storage.interface import Entry
 
 
@@ -14,6 +15,7 @@ class FakeStore:
         self.problem = ""
         self.places: dict[str, str] = {}
         self.origins: dict[str, str] = {}
+        self.sequences: dict[str, str] = {}
         self.made: dict[str, str] = {}
 
     def list_objects(self, folder: str, skipped: str = "") -> list[Entry]:
@@ -39,6 +41,7 @@ class FakeStore:
 
     def read_metadata(self, name: str) -> dict[str, str]:
         found = {"place": self.places.get(name), "origin": self.origins.get(name)}
+        found[SEQUENCE] = self.sequences.get(name)
         return {key: value for key, value in found.items() if value}
 
     def write(self, name: str, data: bytes) -> None:
@@ -53,6 +56,7 @@ class FakeStore:
         assert len(self.objects[name]) == size_bytes
         self.places[name] = metadata.get("place", "")
         self.origins[name] = metadata.get("origin", "")
+        self.sequences[name] = metadata.get(SEQUENCE, "")
 
     def delete(self, names: Iterable[str]) -> None:
         for name in names:

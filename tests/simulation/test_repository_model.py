@@ -1,13 +1,15 @@
 """Real repositories in one storage, compared with a model of what their clusters wrote.
 
 Saving, uploading, pruning and restoring are the shipped code. The clusters, the clock and the storage
-are made up. Each planted bug is a fault that release 0.3.0 had.
+are made up. Each planted bug is a fault that release 0.3.0 or 0.4.0 had.
 """
 
+import io
 import os
 import re
 import tempfile
 from argparse import Namespace
+from contextlib import redirect_stderr
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -22,20 +24,22 @@ from etcdwire.hot import encode_key_value, encode_tombstone
 from kvbackup import saving
 from kvbackup.archiver import uploading
 from kvbackup.archiver.report import SPOOL, read_uploaded
-from kvbackup.errors import BackupError
-from kvbackup.repository import latest, layout, ownership
+from kvbackup.errors import BackupError, RetiredKeyError
+from kvbackup.repository import inventory, latest, layout, order, ownership
 from kvbackup.repository import repository as repository_module
 from kvbackup.repository.histories import make_branch, name_history
 from kvbackup.repository.planning import Point
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.restoring import Restorer
-from kvbackup.repository.retention import Retention
+from kvbackup.repository.retention import DAY_S, Retention
 from kvbackup.storage import encryption
 from kvbackup.storage.urls import Location
 from kvclient.archive import ArchiveError
+from kvclient.archive.chain import find_end
 from kvclient.archive.times import format_time
 from raftkv.bbolt.reader import Database
 from raftkv.snapshot import live_rows
+from raftkv.snapshot import restore as importing
 from raftkv.snapshot.replay import read_rows
 from raftkv.snapshot.source import database_bytes
 from raftkvctl.offline.restore import replay
@@ -48,12 +52,14 @@ from tests.simulation.test_verified_archives import save
 NAMES = ("etcd/staging", "etcd/scheduled", "etcd/daily", "etcd/changes", "etcd-2", "changes/etcd")
 VERBS = ("write",) * 5 + ("save", "save_and_prune") * 2
 VERBS += ("rotate", "rebuild", "replace_cluster", "lose", "fail_soon")
+VERBS += ("restore_cluster", "undo", "save_with_wrong_clock", "save_lagging", "upload_late")
 STEPS = st.lists(
     st.tuples(st.sampled_from((0, 0, 1)), st.sampled_from(VERBS), st.integers(0, 23)),
     min_size=10,
     max_size=30,
 )
 HOUR_S = 3600
+BUMP = 10
 
 
 class Store(FakeStore):
@@ -91,6 +97,10 @@ def reduce_rows(rows):
     return sorted(row for row in last.values() if not row[0] & 1)
 
 
+def make_archiver(repository, home):
+    return uploading.Archiver(uploading.ArchiverOptions((), 1), repository, home, None)
+
+
 @dataclass
 class Life:
     """One history of a cluster. Revision 2 is its first row."""
@@ -122,14 +132,22 @@ class Site:
         self.keys, self.snapshots, self.fails_in = [""], {}, 0
         self.is_whole = False
         """Whether the current state has a snapshot, and nothing was lost since."""
+        self.former, self.archiver, self.has_lost = None, None, False
+        self.uploaded = []
+        """A second archiver has taken the same segments, and may upload them at any time."""
         home.mkdir()
         self._start()
 
     def _start(self):
         self.writer = Repository(self.store, self.folder, self.keys[-1])
-        self.archiver = uploading.Archiver(
-            uploading.ArchiverOptions((), 1), self.writer, self.home, None
-        )
+        self.writer.adopt_key(is_new=True)
+        self.archiver = make_archiver(self.writer, self.home)
+
+    def _follow(self):
+        """Do what the archiver's other thread does while its cluster answers."""
+        (self.home / SPOOL / self.life.history).mkdir(parents=True, exist_ok=True)
+        self.archiver._begin_at = (self.life.history, self.life.revision + 1)
+        self.archiver._note(self.life.revision, self.store.now_s)
 
     def _attempt(self, work):
         """Do something that a storage error may cut short. Return whether it ended well."""
@@ -161,11 +179,20 @@ class Site:
             life.rows.append(row)
             life.times[revision] = self.store.now_s + at
             builder.add([row], life.times[revision])
-        spool = self.home / SPOOL / life.history
-        spool.mkdir(parents=True, exist_ok=True)
-        (spool / name_segment(builder.first, builder.last)).write_bytes(builder.finish({}))
+        self._follow()
+        path = Path(SPOOL, life.history, name_segment(builder.first, builder.last))
+        self.uploaded.append((path, builder.finish({})))
+        (self.home / path).write_bytes(self.uploaded[-1][1])
         if not self._attempt(self.archiver.flush):
             self.archiver.flush()
+
+    def upload_late(self, number):
+        if self.uploaded and not self.has_lost:
+            path, data = self.uploaded[-1 - number % len(self.uploaded)]
+            home = self.home / f"second-{self.store.now_s}"
+            (home / path).parent.mkdir(parents=True)
+            (home / path).write_bytes(data)
+            make_archiver(Repository(self.store, self.folder, self.keys[-1]), home).flush()
 
     def snapshot(self, write):
         """What `save_snapshot` asks of a client."""
@@ -177,26 +204,52 @@ class Site:
         self._attempt(
             lambda: saving.save_snapshot(self, self.writer, self.home, retention, said.append)
         )
-        for name in self.store.objects.keys() - before:
+        for name in filter(layout.is_snapshot, self.store.objects.keys() - before):
             self.snapshots[name] = (self.life, self.life.revision, retention is not None)
             self.is_whole = True
         for name in self.snapshots.keys() - self.store.objects.keys():
             assert f"Deleted {name}" in said, "a silent deletion"
             assert self.snapshots.pop(name)[2], "a manual snapshot was pruned"
 
-    def save_and_prune(self, number):
+    def save_with_wrong_clock(self, number):
+        """A folder's times come from the same clock. Two wrong times in a row would pass for right."""
+        self.fails_in = 0
+        self.save(0)
+        self.save_and_prune(number, 30 * DAY_S * (1 if number % 3 else -1))
+
+    def save_lagging(self, number):
+        """The charm saves what a member without a quorum has applied."""
+        life = self.life
+        own = [revision for one, revision, _ in self.snapshots.values() if one is life]
+        if (revision := max(own, default=0) - 1 - number % 2) not in life.times:
+            return
+        save(self.home / "sent", life.rows[: revision - 1], 0)
+        place = layout.format_place(life.cluster_id, revision, revision, life.branch)
+        with (self.home / "sent").open("rb") as file:
+            name = self.writer.choose_name(self.store.now_s)
+            name = self.writer.add_snapshot(name, file, layout.Kind.MANUAL, place)
+        self.snapshots[name] = (life, revision, False)
+
+    def save_and_prune(self, number, error_s=0):
         retention = Retention(number % 2 + 1, number // 12 * 6 * HOUR_S)
         before, start_s = self.list_states(self.keys), self.store.now_s - retention.window_s
-        counted = list(self.snapshots)[-1:] if retention.count == 2 else []
+        ranks = {history: rank for rank, history in enumerate(self.lives)}
+        ordered = sorted(
+            self.snapshots,
+            key=lambda name: (ranks[self.snapshots[name][0].history], self.snapshots[name][1]),
+        )
+        counted = ordered[-1:] if retention.count == 2 else []
         pairs = {one[:2] for one in before}
         newest = {
             life.cluster_id: name
             for life in self.lives.values()
-            for name in self.snapshots
+            for name in ordered
             if (name, life.history) in pairs
         }
         newest.pop(self.life.cluster_id, None)
+        self.store.now_s += error_s
         self.save(0, retention)
+        self.store.now_s -= error_s
         after = self.list_states(self.keys)
         for name, history, revision in sorted(before - after):
             assert name not in (*counted, *newest.values()), "pruned against a promise"
@@ -205,7 +258,13 @@ class Site:
 
     def rotate(self, number):
         self.keys.append(f"the key with number {number % 3}")
+        retired, has_stopped = self.archiver, False
         self._start()
+        try:
+            retired.flush()
+        except RetiredKeyError:
+            has_stopped = True
+        assert has_stopped == (self.keys[-1] != self.keys[-2]), "an archiver keeps a retired key"
 
     def rebuild(self, number):
         old = self.life
@@ -213,12 +272,41 @@ class Site:
         branch = make_branch(old.branch, self.store.now_s, shared)
         self._begin(Life(old.cluster_id, branch, old.rows[: shared - 1]))
 
-    def replace_cluster(self, _):
-        self._begin(Life(self.life.cluster_id + 1))
+    def replace_cluster(self, _, rows=()):
+        self.former = self.life
+        self._begin(Life(max(one.cluster_id for one in self.lives.values()) + 1, "", list(rows)))
+
+    def restore_cluster(self, number):
+        """Go back to a snapshot with a bump. Deletions of an unused key stand for the jump."""
+        if not self.snapshots:
+            return
+        life, revision, _ = list(self.snapshots.values())[number % len(self.snapshots)]
+        seen = repositories.find_highest_revision(self.folder)
+        raised = revision + importing.choose_bump(revision, BUMP, seen)
+        assert raised > max(one[2] for one in self.list_states(self.keys)), "a revision goes back"
+        jump = range(revision + 1, raised + 1)
+        rows = [(one << 21 | 1, encode_tombstone(b"unused", one)) for one in jump]
+        self.replace_cluster(0, life.rows[: revision - 1] + rows)
+        if number % 3:
+            self.store.now_s += 60
+            self.save(0)
+
+    def undo(self, _):
+        """Start the former cluster again."""
+        if life := self.former:
+            self.former = self.life
+            self._begin(life)
+            has_snapshot = any(one[0] is life for one in self.snapshots.values())
+            self.is_whole = has_snapshot and not self.has_lost
 
     def _begin(self, life):
         self.life = self.lives[life.history] = life
+        self.lives = dict(
+            sorted(self.lives.items(), key=lambda one: one[1].cluster_id == life.cluster_id)
+        )
         self.writer.begin(life.history)
+        self._follow()
+        self.archiver.flush()
         self.is_whole = False
 
     def lose(self, number):
@@ -227,12 +315,16 @@ class Site:
             return
         name, was_whole = names[-1 - number % len(names)], self.is_whole
         self.store.delete([name])
-        self.is_whole = False
+        self.is_whole, self.has_lost = False, True
         if self.snapshots.pop(name, None):
             assert name in self.restore(name)
         elif was_whole:
-            result = self.restore(self.folder, Point(revision=self.life.revision))
-            if result != self.life.state(self.life.revision):
+            with redirect_stderr(io.StringIO()) as said:
+                result = self.restore(self.folder, Point(revision=self.life.revision))
+            if "from an earlier cluster" in said.getvalue():
+                end = find_end(self.writer.list_segments(self.life.history))
+                assert end < self.life.revision, "another cluster fills a gap"
+            elif result != self.life.state(self.life.revision):
                 folder, _, file = name.rpartition("/")
                 span = parse_name(file.removesuffix(".enc"))
                 named = re.search(rf"segment with revision (\d+) in {folder}\b", result)
@@ -252,7 +344,7 @@ class Site:
             for revision in range(one.base.revision, one.last_revision + 1)
         }
 
-    def restore(self, url, point=None, keys=None):
+    def restore(self, url, point=None, keys=None, *, verifies=False):
         """Return the live rows as `raftkvctl` restores them, or its error."""
         files = []
         for key in filter(None, reversed(keys or self.keys)):
@@ -260,7 +352,9 @@ class Site:
             files.append(self.home / key)
         flags = Namespace(encryption_key_file=files[0] if files else None, old_key_file=files[1:])
         try:
-            with repositories.open_backup(url, point or Point(), flags, self.home) as backup:
+            with repositories.open_backup(
+                url, point or Point(), flags, self.home, verifies=verifies
+            ) as backup:
                 result = backup.scratch / "result"
                 replay(backup.database, result, backup.continuation, compacts=True)
                 with Database(result, database_bytes(result)) as database:
@@ -272,11 +366,16 @@ class Site:
         life, reader = self.life, self.open(self.keys)
         wanted = life.state(life.revision)
         if self.is_whole:
-            result = self.restore(self.folder)
+            result = self.restore(self.folder, verifies=True)
             if life.revision == 1 and "without v3 keys" in str(result):
                 assert any(other.revision > 1 for other in self.lives.values())
                 result = self.restore(result.rpartition("for that snapshot, use ")[2])
             assert result == wanted, "the latest state is wrong"
+        elif self.snapshots and not self.has_lost:
+            result = self.restore(self.folder, verifies=True)
+            assert "no snapshot" in result or "without v3" in result or result == wanted, (
+                "verify passes on an ended history"
+            )
         uploaded = read_uploaded(self.home, life.history)
         try:
             latest.demand_uploaded(
@@ -303,7 +402,11 @@ class Site:
         for name, history, revision in sorted(states)[::-2]:
             if history == life.history and (name, history, revision - 1) in states:
                 assert self.restore(self.folder, Point(0, revision)) == life.state(revision)
-                if {revision - 1, revision} <= life.times.keys():
+                is_dated = layout.read_second(name) <= life.times.get(revision, 0) or any(
+                    span.first < revision <= span.last + 1
+                    for span in self.writer.list_segments(history)
+                )
+                if is_dated and {revision - 1, revision} <= life.times.keys():
                     at = Point(life.times[revision])
                     assert self.restore(self.folder, at) == life.state(revision - 1)
 
@@ -311,7 +414,7 @@ class Site:
 def play(name, steps):
     store = Store()
     with tempfile.TemporaryDirectory() as home, pytest.MonkeyPatch.context() as patch:
-        for module in (saving, repository_module):
+        for module in (saving, repository_module, uploading):
             patch.setattr(module, "time", SimpleNamespace(time=lambda: store.now_s))
         patch.setattr(repositories, "locate", lambda url: Location(store, "", url))
         sites = [Site(store, "etcd", Path(home, "0")), Site(store, name, Path(home, "1"))]
@@ -385,6 +488,36 @@ BUGS = {
         "read_keys",
         lambda flags: [repositories.read_key(flags)],
         "another key",
+    ),
+    "the newest cluster is the latest": (
+        inventory,
+        "find_order",
+        lambda ends, *_: order.Order(tuple(sorted({one[0] for one in ends}, reverse=True)), ends),
+        "latest state|ended history",
+    ),
+    "names order the snapshots": (
+        order.Order,
+        "sort_bases",
+        lambda _, bases: sorted(bases, key=lambda base: base.named_at, reverse=True),
+        "latest state|pruned|ended history",
+    ),
+    "a bump counts from the restored revision": (
+        repositories,
+        "find_highest_revision",
+        lambda _: 0,
+        "a revision goes back",
+    ),
+    "verify accepts any history": (
+        repositories,
+        "demand_current",
+        lambda *_: None,
+        "ended history",
+    ),
+    "an archiver checks its key only once": (
+        Repository,
+        "demand_current_key",
+        lambda _: None,
+        "retired key",
     ),
 }
 

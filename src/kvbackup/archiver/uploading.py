@@ -36,7 +36,7 @@ from kvbackup.archiver.report import (
     read_report,
     read_uploaded,
 )
-from kvbackup.errors import BackupError, ColdError
+from kvbackup.errors import BackupError, ColdError, RetiredKeyError
 from kvbackup.repository.catalogue import Present, Restorable
 from kvbackup.repository.histories import name_history
 from kvbackup.repository.repository import Repository
@@ -70,6 +70,8 @@ CARE_S: Final = 3600.0
 """Between two looks for changes that no snapshot needs."""
 LACKING_S: Final = 60.0
 """Between two looks for a snapshot while there is none."""
+RUNNING_S: Final = 30.0
+"""A cluster that has not answered for so long may have been replaced."""
 ANSWER_S: Final = 1.0
 """For a member to say whose it is. One that is down delays the beginning by as much."""
 
@@ -133,6 +135,10 @@ class Archiver:
         self._reporting = threading.Lock()
         self._begin_at = ("", 0)
         """The history whose changes are taken, and since which revision none is missing."""
+        self.cluster_id = options.cluster_id
+        """Of the cluster that answered last."""
+        self._claimed = ""
+        """The history that the repository has been told is current."""
         self._retired_at = 0
         """The revision of a cluster that has retired, once it has told all that it will."""
         self._ends: dict[Path, int] = {}
@@ -165,6 +171,9 @@ class Archiver:
         """Archive until ``stop``, or until nothing is left where nothing new is taken.
 
         Returns whether that was all: if not, a thread has ended by a mistake of this program.
+
+        Raises:
+            RetiredKeyError: another writer has changed the key.
         """
         if not self._has_ended:
             self._change_report(ended_branch=None)
@@ -194,6 +203,8 @@ class Archiver:
             try:
                 self._upload()
                 self._maintain()
+            except RetiredKeyError:
+                raise
             except BackupError as need:
                 self._ends.clear()
                 self._tell(str(need))
@@ -213,11 +224,14 @@ class Archiver:
     def _upload(self) -> None:
         """Copy all that is new here into the repository."""
         (revision, kept_s), first = self._kept, self._begin_at[1]
+        self._repository.demand_current_key()
         for folder in sorted((self._home / SPOOL).glob("*")):
             waiting = _list_waiting(folder)
             if waiting and self._has_other_changes(folder, waiting):
                 self._give_up(folder, waiting[0].first)
                 continue
+            if waiting or folder.name != self._claimed:
+                self._claim(folder.name)
             for span in waiting:
                 if self._is_over.is_set():
                     return
@@ -231,6 +245,16 @@ class Archiver:
         if kept_s and self._options.collects and not (self._has_ended or self._is_over.is_set()):
             self.archived = Span(first, revision)
             self._show(kept_s)
+
+    def _claim(self, history: str) -> None:
+        """Record that a history is current. A late upload of a stopped cluster's changes does not."""
+        (current, first), kept_s = self._begin_at, self._kept[1]
+        is_running = time.time() - kept_s <= self._options.age_s + RUNNING_S
+        if history == current and is_running and not self._has_ended:
+            self._claimed = ""
+            with contextlib.suppress(BackupError):  # it delays no upload, and is tried again
+                self._repository.claim(history, first - 1)
+                self._claimed = history
 
     def _has_other_changes(self, folder: Path, waiting: list[Span]) -> bool:
         """Whether the repository has other changes at these revisions: they may have been taken without it."""
@@ -423,6 +447,7 @@ class Archiver:
             raise ArchiveError(f"another cluster, {cluster_id:x}, answers at a member's address")
         if retirement is not None and look.revision == self._retired_at:
             raise retirement
+        self.cluster_id = cluster_id
         self._following = self._begin(client, cluster_id, look)
         self._has_news.set()
         if self._is_over.is_set() or self._has_ended:  # nobody could stop it yet

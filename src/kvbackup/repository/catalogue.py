@@ -5,12 +5,13 @@ the catalogue needs no index that could be lost, and two archivers can write to 
 """
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import field, replace
 from typing import Final
 
 from etcdwire.changes.segments import Span, parse_name
 from etcdwire.data_classes import frozen
+from kvbackup.repository.bases import Base
 from kvbackup.repository.histories import (
     find_end_s,
     is_end_known,
@@ -18,14 +19,11 @@ from kvbackup.repository.histories import (
     name_history,
     parse_history,
 )
-from kvbackup.repository.layout import is_dated, read_second
+from kvbackup.repository.order import NO_ORDER, UPLOAD_S, Order
 from kvbackup.storage.encrypted import ENCRYPTED
 from kvbackup.storage.interface import Entry
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.times import format_time
-
-UPLOAD_S: Final = 3600
-"""A snapshot that the storage got so much later than its name says is taken for a copy."""
 
 Folders = dict[str, dict[Span, str]]
 """The names of segments by their revisions, for each history."""
@@ -51,42 +49,6 @@ UNKNOWN: Final = Present()
 
 
 @frozen
-class Base:
-    """A snapshot that changes may continue."""
-
-    snapshot_id: str
-    made_at: str
-    """When the storage got it. In a copied bucket, that is long after it was taken."""
-    revision: int
-    last_revision: int
-    """It was taken at one of these or between them."""
-    history: str
-    """In which it was taken."""
-
-    @property
-    def named_at(self) -> str:
-        """When it was begun by its machine's clock, if its name still says so; else `made_at`."""
-        second = read_second(self.snapshot_id)
-        return format_time(second) if second else self.made_at
-
-    @property
-    def taken_by(self) -> str:
-        """The later of both times, for where no change bears one out: either clock may be behind."""
-        return max(self.made_at, self.named_at)
-
-    @property
-    def cluster(self) -> str:
-        """The ID of its cluster; each restore makes a new one."""
-        own = parse_history(self.history)
-        return own.cluster if own else self.history
-
-    def is_part_of(self, history: str, known: Collection[str]) -> bool:
-        """Whether a history has all its changes."""
-        shared = list_shared(history, known).get(self.history, 0)
-        return history == self.history or 0 < self.last_revision <= shared
-
-
-@frozen
 class Restorable:
     """What a restore may name: every revision from a snapshot to the end of a history."""
 
@@ -101,6 +63,8 @@ class Restorable:
     """Their names, as they were listed. One that is joined stays until the next join."""
     is_replaced: bool
     """Whether it is of a former cluster, whose revisions the present one may have again."""
+    order: Order = field(default=NO_ORDER, compare=False, repr=False)
+    """Of the whole repository, when this was listed."""
 
     @property
     def last_revision(self) -> int:
@@ -191,26 +155,21 @@ def may_need(base: Base, history: str, folders: Folders) -> bool:
     return base.is_part_of(history, folders)
 
 
-def _place_renamed(bases: Iterable[Base]) -> list[Base]:
-    """Return snapshots in their order; one that was renamed goes where its revision belongs."""
-    found: list[Base] = []
-    for base in bases:
-        older = (at for at, one in enumerate(found) if one.revision <= base.revision)
-        at = len(found) if is_dated(base.snapshot_id) else next(older, len(found))
-        found.insert(at, base)
-    return found
-
-
 def list_bases(
     places: Iterable[tuple[Entry, str]], folders: Folders
 ) -> tuple[list[Base], Folders]:
-    """Return the snapshots that have a place, the newest first, and the folders with their histories."""
-    ordered = sorted(places, key=lambda one: not is_dated(one[0].name))
-    bases = _place_renamed(base for one in ordered if (base := _read_base(*one, folders)))
+    """Return the snapshots that have a place, and the folders with their histories.
+
+    Each cluster's latest snapshot comes first. Clusters stay in the order in which they are given.
+    """
+    bases = [base for one in places if (base := _read_base(*one, folders))]
+    bases = Order(tuple(dict.fromkeys(base.cluster for base in bases))).sort_bases(bases)
     return bases, {base.history: {} for base in bases} | folders
 
 
-def list_continued(bases: Sequence[Base], folders: Folders, present: Present) -> list[Restorable]:
+def list_continued(
+    bases: Sequence[Base], folders: Folders, present: Present, order: Order = NO_ORDER
+) -> list[Restorable]:
     """Return each snapshot, the newest first, with every history that it is part of, in their order."""
     # Neither names nor revisions say for sure which cluster is the later one.
     bases = sorted(bases, key=lambda base: present.is_after(base.history))
@@ -233,6 +192,7 @@ def list_continued(bases: Sequence[Base], folders: Folders, present: Present) ->
             tuple(find_chain(own, base.revision)),
             own,
             present.reuses_revisions and present.is_after(history),
+            order,
         )
         for base in bases
         for history, own in segments.items()

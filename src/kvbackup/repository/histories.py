@@ -50,6 +50,10 @@ def parse_history(name: str) -> History | None:
     return History(match[1], *map(int, match.groups("0")[1:])) if match else None
 
 
+def read_cluster(history: str) -> str:
+    return history.partition("-")[0].partition(".")[0]
+
+
 def list_shared(name: str, known: Collection[str]) -> dict[str, int]:
     """Return the histories before one, each with the last revision that it has in common with it."""
     found: dict[str, int] = {}

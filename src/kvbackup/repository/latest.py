@@ -5,43 +5,60 @@ from collections.abc import Iterator, Sequence
 from kvbackup.errors import BackupError
 from kvbackup.repository import layout, planning
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
-from kvbackup.repository.histories import find_root, parse_history
+from kvbackup.repository.histories import find_root
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention
+from kvclient.archive.times import format_time
 
 
 def choose_latest(
-    repository: Repository, continued: Sequence[Restorable], present: Present = UNKNOWN
+    repository: Repository,
+    continued: Sequence[Restorable],
+    present: Present = UNKNOWN,
 ) -> Restorable:
     """Return the snapshot and the history of the latest state.
 
     Raises:
-        BackupError: there is none, or later changes have no snapshot.
+        BackupError: there is none, there may be two, or later changes have no snapshot.
     """
-    chosen, folders = (
-        planning.choose_latest(continued, repository.terms),
-        repository.list_folders(),
-    )
-    own = parse_history(chosen.history)
-    for history in sorted(folders.keys() - {one.history for one in continued}):
-        other, segments = parse_history(history), folders[history]
-        if not (own and other and segments):
-            continue
-        if other.cluster == own.cluster:
-            is_later = other.begun_s > own.begun_s
-        elif present.cluster == own.cluster:
-            is_later = False
-        else:
-            last = repository.read_segment(segments[max(segments)])
-            is_later = last is not None and last.header.last_second > _read_end_s(
-                repository, chosen
-            )
-        if is_later:
+    chosen = planning.choose_latest(continued, repository.terms)
+    if chosen.order.rivals and present.cluster != chosen.base.cluster:
+        states = (_describe_rival(repository, continued, one) for one in chosen.order.rivals)
+        raise BackupError(
+            "the repository cannot tell which cluster was written last, so choose one:\n"
+            + "\n".join(states)
+        )
+    for history in chosen.order.list_later(chosen.history):
+        if chosen.order.ends[history]:
             raise BackupError(
-                f"the latest changes, in {repository.folder}/{layout.CHANGES}/{history}, have no "
-                f"snapshot of this cluster to continue: for the earlier state, use {_name_end(repository, chosen)}"
+                f"the current history's changes, in {repository.folder}/"
+                f"{layout.CHANGES}/{history}, have no snapshot of this cluster to continue: for the "
+                f"earlier state, use {_name_end(repository, chosen)}"
             )
     return chosen
+
+
+def _describe_rival(repository: Repository, continued: Sequence[Restorable], cluster: str) -> str:
+    own = [one for one in continued if one.base.cluster == cluster]
+    if not own:
+        return f"  cluster {cluster} has no snapshot, so it cannot be restored"
+    found = planning.choose_latest(own, repository.terms)
+    command = repository.terms.restore.format(_name_end(repository, found))
+    when = format_time(_read_end_s(repository, found))
+    return f"  cluster {cluster}, revision {found.last_revision} of {when}: {command}"
+
+
+def _describe_ended(chosen: Restorable) -> str:
+    later = chosen.order.list_later(chosen.history)
+    return f"the current history has no snapshot (it is {later[0]})" if later else ""
+
+
+def demand_current(repository: Repository, chosen: Restorable) -> None:
+    """Refuse a latest state whose history has ended. It restores, but does not protect the cluster."""
+    if ended := _describe_ended(chosen):
+        raise BackupError(
+            f"{ended}: take one now; for the earlier state, use {_name_end(repository, chosen)}"
+        )
 
 
 def demand_uploaded(
@@ -76,14 +93,22 @@ def list_doubts(repository: Repository, chosen: Restorable, retention: Retention
         )
     if other and other.last_revision > chosen.last_revision:
         yield (
-            f"the newest snapshot's cluster ends at revision {chosen.last_revision}, and another "
+            f"the latest cluster ends at revision {chosen.last_revision}, and another "
             f"cluster here went further: for its data, use {_name_end(repository, other)}"
         )
-    newest = next(
-        (one.name for one in repository.list_snapshots() if layout.is_dated(one.name)), ""
-    )
-    is_placed = any(one.base.snapshot_id == newest for one in continued)
-    if not is_placed and layout.read_second(newest) > _read_end_s(repository, chosen):
+    if ended := _describe_ended(chosen):
+        yield f"{ended}: this is the last state before it"
+    same = (one.base for one in continued if one.base.history == chosen.base.history)
+    last = max(same, key=lambda base: base.sequence, default=chosen.base)
+    if last.sequence > chosen.base.sequence > 0 and last.revision < chosen.base.revision:
+        yield (
+            f"{repository.terms.snapshot.format(last.snapshot_id)} has a later time but an earlier "
+            "revision, so it is not used: check its machine's clock, and whether its member lagged"
+        )
+    placed = {one.base.snapshot_id for one in continued}
+    unplaced = (one.name for one in repository.list_snapshots() if one.name not in placed)
+    newest = next(filter(layout.is_dated, unplaced), "")
+    if newest and layout.read_second(newest) > _read_end_s(repository, chosen):
         named = repository.terms.snapshot.format(newest)
         yield f"{named} is newer, but does not record its revision: name it to restore it"
 

@@ -4,6 +4,7 @@
     scheduled/etcd-snapshot-TIME.tar.gz   and daily/, triggered/: see ``Kind``
     changes/HISTORY/FIRST-LAST.changes    a segment; see ``histories``
     changes/HISTORY/begun                 makes a history known that has no segments yet
+    changes/writers/                      the current cluster and key; see ``writers``
 
 Encrypted objects have the suffix ``.enc``. A snapshot's ID is its whole name in the storage. Its metadata
 says where in which history it was taken. No object is ever moved.
@@ -21,6 +22,7 @@ from kvbackup.storage.encrypted import ENCRYPTED
 
 CHANGES: Final = "changes"
 BEGUN: Final = "begun"
+WRITERS: Final = "writers"
 SNAPSHOT_PREFIX: Final = "etcd-snapshot-"
 SNAPSHOT_SUFFIX: Final = ".tar.gz"
 CHECKSUM: Final = "sha256"
@@ -29,6 +31,8 @@ PLACE: Final = "place"
 """Metadata: see ``format_place``."""
 ORIGIN: Final = "origin"
 """Metadata: see ``format_origin``. Releases before 0.4 neither write nor read it."""
+SEQUENCE: Final = "sequence-v1"
+"""Metadata of a snapshot whose name sorts before an earlier one's: see ``Base.sequence``."""
 _STAMP: Final = "%Y-%m-%d-%H.%M.%S"
 _DATED: Final = re.compile(SNAPSHOT_PREFIX + r"(\d{4}(?:-\d\d){3}(?:\.\d\d){2})\.tar\.gz")
 

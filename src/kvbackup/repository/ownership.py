@@ -13,12 +13,13 @@ from contextlib import suppress
 from kvbackup.errors import BackupError, DeniedError
 from kvbackup.repository import layout
 from kvbackup.repository.catalogue import group_segments
+from kvbackup.repository.histories import read_cluster
 from kvbackup.repository.layout import CHANGES, ORIGIN, PLACE, Kind
 from kvbackup.storage.interface import Entry, Storage
 
 
 def list_snapshots(storage: Storage, folder: str = "") -> list[Entry]:
-    """Return the snapshots of all repositories below a folder, the newest first."""
+    """Return the snapshots of all repositories below a folder, the latest name first."""
     found = [one for one in storage.list_objects(folder, CHANGES) if layout.is_snapshot(one.name)]
     return sorted(found, key=lambda entry: entry.name.rpartition("/")[2], reverse=True)
 
@@ -43,11 +44,11 @@ class Survey:
             changes, names = layout.join(folder, CHANGES), []
             with suppress(DeniedError):
                 names = [entry.name for entry in self._storage.list_objects(changes)]
-            self._clusters[folder] = set(map(_read_cluster, group_segments(names, changes)))
+            self._clusters[folder] = set(map(read_cluster, group_segments(names, changes)))
         return self._clusters[folder]
 
     def find_owners(self) -> dict[Entry, str]:
-        """Return each snapshot below the folder, the newest first, with its repository."""
+        """Return each snapshot below the folder, the latest name first, with its repository."""
         homes = {
             one: self.find_home(one.name) for one in list_snapshots(self._storage, self._folder)
         }
@@ -73,7 +74,7 @@ class Survey:
             metadata = {}
         if origin := _find_origin(snapshot_id, metadata):
             return origin
-        cluster = _read_cluster(metadata.get(PLACE, "").partition("/")[0])
+        cluster = read_cluster(metadata.get(PLACE, "").partition("/")[0])
         if cluster in self.list_clusters(inner):
             return inner
         is_asked_for = inner == self._folder and cluster not in self.list_clusters(outer)
@@ -114,7 +115,3 @@ def _find_origin(snapshot_id: str, metadata: Mapping[str, str]) -> str:
 def _list_upwards(folder: str) -> list[str]:
     parts = folder.split("/")
     return ["/".join(parts[:count]) for count in range(len(parts), 0, -1)]
-
-
-def _read_cluster(history: str) -> str:
-    return history.partition("-")[0].partition(".")[0]

@@ -8,14 +8,16 @@
 | a time and a revision | the one of that time, if the repository knows it for certain or a snapshot is named |
 """
 
+import math
 from collections.abc import Iterable, Sequence
-from itertools import zip_longest
+from itertools import takewhile, zip_longest
 from typing import Final
 
 from etcdwire.changes.segments import Moment
 from etcdwire.data_classes import frozen
 from kvbackup.errors import BackupError, Terms
-from kvbackup.repository.catalogue import Base, Restorable
+from kvbackup.repository.bases import Base
+from kvbackup.repository.catalogue import Restorable
 from kvbackup.repository.histories import list_shared
 from kvclient.archive.errors import ArchiveError
 from kvclient.archive.passes import Passes
@@ -80,7 +82,7 @@ def choose_latest(continued: Sequence[Restorable], terms: Terms) -> Restorable:
     if not continued:
         raise BackupError(f"no snapshot says which changes continue it: see {terms.listing}")
     cluster = [one for one in continued if one.base.cluster == continued[0].base.cluster]
-    return next((one for one in cluster if not one.ended_s), cluster[0])
+    return max(cluster, key=lambda one: one.ended_s or math.inf)
 
 
 def find_latest_revision(found: Restorable) -> int:
@@ -160,13 +162,36 @@ def list_candidates(
     if not revision:  # a name is only a hint, which the times of the changes have to bear out
         found += [one for one in later if one.base.named_at < format_time(second)]
     if certain := [one for one in found if not (revision and one.needs_id(second))]:
-        return certain
+        return certain if second else _choose_cluster(continued, certain, revision)
     if former := next((one for one in found if revision <= one.last_revision), None):
         raise BackupError(
             f"the bucket has revision {revision} only from before a {former.reuse}, and the cluster "
             f"may have used it again: use {terms.snapshot.format(former.base.snapshot_id)}, or see {terms.ranges}"
         )
     raise refuse_point(terms)
+
+
+def _choose_cluster(
+    continued: Sequence[Restorable], found: list[Restorable], revision: int
+) -> list[Restorable]:
+    """Choose among the clusters that may have a revision.
+
+    No other cluster fills a gap of the latest one. But a cluster whose restore was undone may have a
+    revision beyond the latest one's end.
+    """
+    latest = found[0]
+    for one in takewhile(lambda one: one.base.cluster != latest.base.cluster, continued):
+        is_meant = revision <= one.archived_revision or latest.last_revision < revision
+        if not one.reuse and one.base.last_revision < revision and is_meant:
+            return [one]
+    undone = [
+        one
+        for one in found
+        if one.base.cluster != latest.base.cluster
+        and one.base.sequence > latest.base.sequence
+        and latest.archived_revision < one.base.revision <= revision <= one.last_revision
+    ]
+    return undone or found
 
 
 def _find_first_history(

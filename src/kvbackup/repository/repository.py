@@ -22,12 +22,30 @@ from etcdwire.changes.segments import (
     decode_segment,
     name_segment,
 )
-from kvbackup.errors import PLAIN_TERMS, BackupError, ColdError, Terms, UnreadableError
+from kvbackup.errors import (
+    PLAIN_TERMS,
+    BackupError,
+    ColdError,
+    DeniedError,
+    RetiredKeyError,
+    Terms,
+    UnreadableError,
+)
 from kvbackup.progress import Meter
 from kvbackup.repository import catalogue, layout
-from kvbackup.repository.catalogue import UNKNOWN, Base, Folders, Present, Restorable
-from kvbackup.repository.histories import find_end_s, list_shared, parse_history
-from kvbackup.repository.layout import BEGUN, CHANGES, CHECKSUM, ORIGIN, PLACE, Kind
+from kvbackup.repository.bases import Base
+from kvbackup.repository.catalogue import UNKNOWN, Folders, Present, Restorable
+from kvbackup.repository.histories import (
+    find_end_s,
+    list_shared,
+    make_branch,
+    name_history,
+    parse_history,
+    read_cluster,
+)
+from kvbackup.repository.inventory import Inventory, make_inventory, read_snapshots
+from kvbackup.repository.layout import BEGUN, CHANGES, CHECKSUM, ORIGIN, PLACE, SEQUENCE, Kind
+from kvbackup.repository.order import LastWrite
 from kvbackup.repository.ownership import (
     Survey,
     find_repository,
@@ -37,11 +55,13 @@ from kvbackup.repository.ownership import (
 from kvbackup.repository.planning import list_distinct
 from kvbackup.repository.retention import (
     Retention,
+    find_window_end,
     list_expired_segments,
     list_expired_snapshots,
     select_bases,
     select_needed,
 )
+from kvbackup.repository.writers import KeyState, WriterRecords
 from kvbackup.storage.encrypted import EncryptedStorage, is_encrypted
 from kvbackup.storage.interface import Entry, Storage, read_pieces
 
@@ -84,17 +104,72 @@ class Repository:
         self._storage = EncryptedStorage(storage, key, terms, old_keys)
         self._changes = layout.join(folder, CHANGES)
         self._replaced: list[str] = []
-        self._sizes: dict[str, int] = {}
-        """Of the segments, as they were last listed."""
+        self._listed: dict[str, Entry] = {}
+        """The segments, as they were last listed."""
+        self._records = WriterRecords(storage, folder, key)
+        self._claimed = ""
+        """The history that this writer has claimed, once others can see its objects."""
+        self._has_adopted_key = False
 
     @property
     def encrypts(self) -> bool:
         return bool(self._storage.suffix)
 
-    def list_snapshots(self) -> list[Entry]:
-        """Return the snapshots, the newest first."""
-        owners = Survey(self._storage, self.folder).find_owners()
-        return [entry for entry, owner in owners.items() if owner == self.folder]
+    def list_snapshots(
+        self, retention: Retention = NEWEST, present: Present = UNKNOWN
+    ) -> list[Entry]:
+        """Return the snapshots, the latest first."""
+        return self._take_inventory(retention, running=present.cluster).snapshots
+
+    def find_highest_revision(self, retention: Retention = NEWEST) -> int:
+        """Return the highest revision that any cluster here is known to have reached."""
+        return max(self._take_inventory(retention).revisions.values(), default=0)
+
+    def find_snapshot_revision(self, history: str) -> int:
+        """Return the revision of a history's latest snapshot; 0 without one."""
+        own = (one.base.revision for one in self.list_continued() if one.history == history)
+        return max(own, default=0)
+
+    def claim(self, history: str, revision: int) -> None:
+        """Record that a history is the current one. Its cluster is running, and has this revision."""
+        if history != self._claimed or next(iter(self._records.read_order()), history) != history:
+            self._claim(self._take_inventory(NEWEST), history, revision)
+
+    def _claim(self, found: Inventory, history: str, revision: int) -> None:
+        cluster, order = read_cluster(history), found.order
+        is_stored = any(end and read_cluster(one) == cluster for one, end in order.ends.items())
+        ends = {history: 0, **found.revisions}
+        ends[history] = max(ends[history], revision)
+        # A cluster without a backup must not settle a doubt between two that have one.
+        if set(order.clusters) - {cluster} and (is_stored or not order.rivals):
+            with suppress(DeniedError):  # some storages never replace an object
+                self._records.write_order(ends)
+        self._claimed = history if is_stored else ""
+
+    def adopt_key(self, *, is_new: bool) -> None:
+        """Make this writer's key the current one. Writers that have adopted another one then stop."""
+        state = self._records.compare_key()
+        if state in (KeyState.OTHER, KeyState.PLAIN):
+            self._records.write_key()
+        elif state is KeyState.UNKNOWN and (is_new or self.encrypts):
+            with suppress(DeniedError):  # these credentials may be for snapshots only
+                self._records.write_key()
+        self._has_adopted_key = True
+
+    def is_key_retired(self) -> bool:
+        """Whether the writers have agreed on another key."""
+        return self._records.compare_key() is KeyState.OTHER
+
+    def demand_current_key(self) -> None:
+        """Raise ``RetiredKeyError`` if the key has changed since this writer adopted it."""
+        if self._has_adopted_key and self._records.compare_key() in (
+            KeyState.OTHER,
+            KeyState.PLAIN,
+        ):
+            raise RetiredKeyError(
+                f"the key of {self.terms.snapshot.format(self.folder)} has changed, so this command "
+                f"stops writing: {self.terms.set_key}, and run it again"
+            )
 
     def choose_name(self, second: int) -> str:
         """Return a snapshot's name that is free, also in nested repositories: they may share a folder."""
@@ -110,6 +185,9 @@ class Repository:
         snapshot_id = layout.join(self.folder, kind.value, name) + self._storage.suffix
         metadata = {PLACE: place} if place else {}
         metadata[ORIGIN] = layout.format_origin(self.folder, kind)
+        self.demand_current_key()
+        if place:
+            metadata |= self._announce(name, place.partition("/")[0])
         if not self.encrypts:
             metadata[CHECKSUM] = _hash(read_pieces(stream))
         size_bytes = stream.seek(0, io.SEEK_END)
@@ -117,6 +195,16 @@ class Repository:
         pieces = self.meter.count(read_pieces(stream), "uploaded", size_bytes)
         self._storage.upload(snapshot_id, pieces, size_bytes, metadata)
         return snapshot_id
+
+    def _announce(self, name: str, history: str) -> dict[str, str]:
+        """Claim a new snapshot's history. Return the metadata that sorts it after all others."""
+        try:
+            found = self._take_inventory(NEWEST)
+        except DeniedError:  # credentials that only write still get their backup
+            return {}
+        self._claim(found, history, 0)
+        last = max((one.sequence for one in found.bases), default=0)
+        return {SEQUENCE: str(last + 1)} if layout.read_second(name) <= last else {}
 
     def fetch_snapshot(self, snapshot_id: str, target: IO[bytes]) -> None:
         """Download a snapshot, decrypt it, and check that it is undamaged."""
@@ -164,10 +252,20 @@ class Repository:
         ]
         return max(own, default=(0, ""))[1].partition("-")[2]
 
+    def choose_next_branch(self, cluster_id: int, ended: str) -> str:
+        """Return the branch after one that has ended. Another writer may have begun it already."""
+        with suppress(BackupError):  # changes are spooled while the storage is away
+            if find_end_s(name_history(cluster_id, ended), self.list_folders()):
+                return self.find_branch(cluster_id)
+        return make_branch(ended, int(time.time()), 0)
+
     def list_folders(self) -> Folders:
-        sizes = {one.name: one.size_bytes for one in self._storage.list_objects(self._changes)}
-        self._sizes = sizes
-        return catalogue.group_segments(sizes, self._changes)
+        listed = {one.name: one for one in self._storage.list_objects(self._changes)}
+        self._listed = listed
+        return catalogue.group_segments(listed, self._changes)
+
+    def _get_entry(self, segment: str) -> Entry:
+        return self._listed.get(segment) or Entry(segment, 0, "")
 
     def name_missing(self, history: str, revision: int) -> str:
         """Name the segment that would have a revision. No record keeps where it began and ended."""
@@ -181,7 +279,7 @@ class Repository:
         changes_bytes = 0
         for span in found.chain:  # the first may begin before the snapshot
             share = min(1, (span.last - found.base.revision) / (span.last - span.first + 1))
-            changes_bytes += int(share * self._sizes.get(found.segments[span], 0))
+            changes_bytes += int(share * self._get_entry(found.segments[span]).size_bytes)
         own = (one.size_bytes for one in listed if one.name == found.base.snapshot_id)
         return sum(own), changes_bytes
 
@@ -189,43 +287,37 @@ class Repository:
         """Return the names of a history's segments by their revisions."""
         return catalogue.gather_segments(history, self.list_folders())
 
-    def _list_bases(self, retention: Retention, named: str = "") -> tuple[list[Base], Folders]:
-        """Return the snapshots whose changes are kept, and a named one; only those that have a place."""
-        survey = Survey(self._storage, self.folder)
-        owners, folders = survey.find_owners(), self.list_folders()
-        listed = [
-            one for one, owner in owners.items() if owner == self.folder or one.name == named
-        ]
-        ids = [entry.name for entry in listed]
-        wanted = {named, *select_bases(ids, self.folder, retention, int(time.time()))}
-        unseen = {history for history in folders if folders[history]}
-        places = []
-        for one in listed:
-            # There may be thousands of manual snapshots, and each place costs a request.
-            if unseen or one.name in wanted or one.name.rpartition("/")[0] != self.folder:
-                places.append((one, place := self._read_place(survey, one.name, named)))
-                if layout.is_dated(one.name):
-                    unseen.discard(place.partition("/")[0])
-        wanted |= select_needed(
-            *catalogue.list_bases(places, folders), retention, int(time.time())
+    def _take_inventory(
+        self, retention: Retention, named: str = "", running: str | None = None
+    ) -> Inventory:
+        survey, folders = Survey(self._storage, self.folder), self.list_folders()
+        snapshots = read_snapshots(
+            survey, self.folder, folders, _widen(retention), int(time.time()), named
         )
-        return catalogue.list_bases([one for one in places if one[0].name in wanted], folders)
+        recorded = self._records.read_order()  # last, because writers record before they upload
+        return make_inventory(snapshots, folders, recorded, self._date_segment, running)
 
-    def _read_place(self, survey: Survey, snapshot_id: str, named: str) -> str:
-        """Return a snapshot's place. Our access key may not read a file that somebody else has added."""
-        try:
-            return survey.read_metadata(snapshot_id).get(PLACE, "")
-        except BackupError:
-            if snapshot_id == named or layout.parse_dated(snapshot_id, self.folder):
-                raise
-            return ""
+    def _date_segment(self, name: str) -> LastWrite:
+        segment = None
+        with suppress(ColdError, DeniedError):
+            segment = self.read_segment(name)
+        second = segment.moments[-1].second if segment else 0
+        return LastWrite(second, self._get_entry(name).modified_at)
+
+    def _list_bases(self, found: Inventory, retention: Retention, named: str = "") -> list[Base]:
+        """Return the snapshots whose changes are kept, and a named one; only those that have a place."""
+        now_s = find_window_end(found.bases, int(time.time()))
+        wanted = {named, *select_bases(found.ids, self.folder, retention, now_s)}
+        wanted |= select_needed(found.bases, found.folders, retention, now_s)
+        return [one for one in found.bases if one.snapshot_id in wanted]
 
     def list_continued(
         self, retention: Retention = NEWEST, snapshot_id: str = "", present: Present = UNKNOWN
     ) -> list[Restorable]:
         """Return the catalogue: see ``catalogue.list_continued``. It includes a named snapshot."""
-        wider = replace(retention, count=max(retention.count, LOOKED_AT))
-        return catalogue.list_continued(*self._list_bases(wider, snapshot_id), present)
+        found = self._take_inventory(retention, snapshot_id, present.cluster)
+        bases = self._list_bases(found, _widen(retention), snapshot_id)
+        return catalogue.list_continued(bases, found.folders, present, found.order)
 
     def list_restorable(
         self, retention: Retention = NEWEST, present: Present = UNKNOWN
@@ -245,13 +337,13 @@ class Repository:
                 return cover is not None and self.has_key(cover) and self._opens(later)
             return False
 
-        ids = (entry.name for entry in self.list_snapshots())
-        expired = list_expired_snapshots(ids, self.folder, newest_id, retention, is_covered)
-        if expired:
-            needed = select_needed(
-                *self._list_bases(retention), retention, layout.read_second(newest_id)
-            )
-            expired = [one for one in expired if one not in needed]
+        found = self._take_inventory(retention)
+        expired = list_expired_snapshots(
+            found.ids, self.folder, newest_id, retention, is_covered, bases=found.bases
+        )
+        now_s = find_window_end(found.bases, layout.read_second(newest_id))
+        needed = select_needed(found.bases, found.folders, retention, now_s)
+        expired = [one for one in expired if one not in needed]
         for snapshot_id in expired:
             self._storage.delete([snapshot_id])
             report(snapshot_id)
@@ -259,7 +351,8 @@ class Repository:
 
     def prune_segments(self, present: str, retention: Retention) -> list[str]:
         """Delete and return the segments that no kept snapshot needs. ``present``: the cluster's history."""
-        expired = list_expired_segments(*self._list_bases(retention), present)
+        found = self._take_inventory(retention, running=read_cluster(present))
+        expired = list_expired_segments(self._list_bases(found, retention), found.folders, present)
         self._storage.delete(expired)
         return expired
 
@@ -306,7 +399,7 @@ class Repository:
         size_bytes = 0
         for name in names:
             batch.append(name)
-            size_bytes += self._sizes.get(name, 0)
+            size_bytes += self._get_entry(name).size_bytes
             if size_bytes >= READ_AHEAD_BYTES:
                 yield from self._storage.read_many(batch)
                 batch, size_bytes = [], 0
@@ -374,6 +467,10 @@ def shorten(name: str, segment: Segment, data: bytes, last: int) -> tuple[Segmen
         return decode_segment(data), data
     except SegmentError as error:
         raise UnreadableError(name, str(error)) from error
+
+
+def _widen(retention: Retention) -> Retention:
+    return replace(retention, count=max(retention.count, LOOKED_AT))
 
 
 def _hash(pieces: Iterable[bytes], write: Callable[[bytes], object] = len) -> str:

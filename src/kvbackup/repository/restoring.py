@@ -6,6 +6,7 @@ They come one at a time, so a restore needs no room for them. ``kvclient.archive
 import tempfile
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from dataclasses import replace
 from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import IO
@@ -19,7 +20,8 @@ from etcdwire.changes.segments import (
 )
 from kvbackup.errors import BackupError, BeyondEndError, UnreadableError
 from kvbackup.repository import planning
-from kvbackup.repository.catalogue import UNKNOWN, Base, Present, Restorable
+from kvbackup.repository.bases import Base
+from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
 from kvbackup.repository.histories import list_shared
 from kvbackup.repository.latest import choose_latest
 from kvbackup.repository.planning import Gap, Point
@@ -58,6 +60,10 @@ class Restorer:
         continued = self._repository.list_continued(retention, point.snapshot_id, present)
         if not point.second and not point.revision:
             return choose_latest(self._repository, continued, present)
+        if not point.revision:
+            continued = self._correct_times(continued, point.second)
+        if point.second and not point.snapshot_id and present.cluster is None:
+            continued = self._sort_at(continued, point.second)
         if point.revision:
             return self._choose_for_revision(continued, point)
         when = format_time(point.second)
@@ -75,6 +81,44 @@ class Restorer:
                 raise BackupError(planning.describe_unchanged(newest, point.second, terms))
             return one
         raise planning.refuse_point(terms)
+
+    def _correct_times(self, continued: list[Restorable], second: int) -> list[Restorable]:
+        """Date the first snapshot of each range by the change after it, if its clock was ahead."""
+        corrected = {}
+        for one in {(one.history, one.last_revision): one for one in continued}.values():
+            base = one.base
+            if min(base.named_at, base.made_at) > format_time(second):
+                later = self._read_moments_from(one, base.last_revision + 1)
+                if later and later[0].second <= second:
+                    corrected[base] = replace(base, made_at=format_time(later[0].second))
+        return [replace(one, base=corrected.get(one.base, one.base)) for one in continued]
+
+    def _sort_at(self, continued: list[Restorable], second: int) -> list[Restorable]:
+        """Put the cluster first that was written last before a time. Undone restores alternate them."""
+        before: dict[str, Restorable] = {}
+        for one in continued:
+            is_before = min(one.base.named_at, one.base.made_at) <= format_time(second)
+            if is_before and one.was_present_at(second):
+                before.setdefault(one.base.cluster, one)
+        if len(before) <= 1:
+            return continued
+        times = {cluster: self._find_write_before(one, second) for cluster, one in before.items()}
+        return sorted(continued, key=lambda one: times.get(one.base.cluster, ""), reverse=True)
+
+    def _find_write_before(self, found: Restorable, second: int) -> str:
+        """Return the time of the last change up to a second, or else that of the snapshot."""
+        times = [
+            one for one in (found.base.named_at, found.base.made_at) if one <= format_time(second)
+        ][:1]
+        low, high = 0, len(found.chain)
+        at = high - 1  # most clusters have ended by then
+        while low < high:
+            moments = self._read_moments_from(found, found.chain[at - 1].last + 1 if at else 0)
+            earlier = [one for one in moments if one.second <= second]
+            times += (format_time(one.second) for one in earlier[-1:])
+            low, high = (at + 1, high) if earlier else (low, at)
+            at = (low + high) // 2
+        return max(times)
 
     def _choose_for_revision(self, continued: Sequence[Restorable], point: Point) -> Restorable:
         try:

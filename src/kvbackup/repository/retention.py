@@ -7,11 +7,13 @@ they cannot shorten the range that can be restored.
 
 import math
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import pairwise
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from kvbackup.repository.catalogue import Base, Folders, may_need
+from kvbackup.repository.bases import Base
+from kvbackup.repository.catalogue import Folders, may_need
 from kvbackup.repository.histories import find_end_s, find_root
 from kvbackup.repository.layout import Dated, Kind, is_dated, parse_dated, read_second
 
@@ -20,6 +22,8 @@ WEEK_S: Final = 7 * DAY_S
 DAILY_FOR_S: Final = 14 * DAY_S
 """Within a window, one snapshot a day stays for so long. After that, one a week stays."""
 WINDOW_MAX_S: Final = 3650 * DAY_S
+JUMP_S: Final = 2 * DAY_S
+"""A longer time since the previous snapshot may come from a wrong clock."""
 _WINDOW: Final = re.compile(r"([0-9]{1,9})([hdw])")
 _UNIT_S: Final = {"h": 3600, "d": DAY_S, "w": WEEK_S}
 _AUTOMATIC: Final = (Kind.DAILY, Kind.TRIGGERED)
@@ -55,10 +59,12 @@ def list_expired_snapshots(
     newest_id: str,
     retention: Retention,
     is_covered: Callable[[str, str], bool] = lambda _, __: False,
+    *,
+    bases: Sequence[Base] = (),
 ) -> list[str]:
     """Return the snapshots to delete after a new one. Manual and renamed snapshots always stay.
 
-    So do snapshots with a later time than the new one: a clock was wrong, and nobody knows when.
+    So do snapshots that come after the new one in the order.
 
     Args:
         ids: all snapshots.
@@ -66,19 +72,27 @@ def list_expired_snapshots(
         newest_id: the snapshot that was just taken.
         retention: what to keep.
         is_covered: whether the first of two snapshots, with its changes, can replace the second.
+        bases: those with a place. With any, both lists have the latest first; otherwise names decide.
     """
     newest = parse_dated(newest_id, folder)
     if newest is None:
         return []
-    dated = [one for one in _sort(ids, folder) if one.kind is not Kind.MANUAL and one <= newest]
-    limits = dict.fromkeys(_AUTOMATIC, _find_limit(dated, retention, Kind.SCHEDULED, Kind.DAILY))
+    listed = _parse(list(ids), folder)
+    if bases:
+        listed = listed[: listed.index(newest) + 1] if newest in listed else []
+    else:
+        listed = sorted(one for one in listed if one <= newest)
+    dated = [one for one in listed if one.kind is not Kind.MANUAL]
+    ranks = _rank(dated)
+    limits = dict.fromkeys(_AUTOMATIC, _find_limit(ranks, retention, Kind.SCHEDULED, Kind.DAILY))
     is_scheduled = newest.kind is Kind.SCHEDULED  # no other kind displaces a scheduled one
-    limits[Kind.SCHEDULED] = _find_limit(dated, retention, Kind.SCHEDULED) if is_scheduled else 0
-    expired = {one for one in dated if one.second < limits[one.kind]}
+    limits[Kind.SCHEDULED] = _find_limit(ranks, retention, Kind.SCHEDULED) if is_scheduled else 0
+    expired = {one for one in dated if ranks[one] < limits[one.kind]}
     if retention.window_s:
-        inside = _list_window(dated, newest.second - retention.window_s)
-        expired.difference_update(_thin(inside, expired, newest.second, is_covered))
-    return [one.snapshot_id for one in sorted(expired)]
+        now_s = find_window_end(bases, newest.second)
+        inside = _list_window(dated, now_s, retention)
+        expired.difference_update(_thin(inside, expired, now_s, is_covered))
+    return [one.snapshot_id for one in dated if one in expired]
 
 
 def _thin(
@@ -99,17 +113,19 @@ def select_bases(ids: Sequence[str], folder: str, retention: Retention, now_s: i
 
     A file that somebody else has added takes no snapshot's place.
     """
-    dated = _sort(ids, folder)
+    dated = _parse(ids, folder)
+    ranks = _rank(dated)
     automatic = {one.snapshot_id for one in dated if one.kind in _AUTOMATIC}
     others = sorted((one for one in ids if one not in automatic), key=is_dated, reverse=True)
-    own_limit = _find_limit(dated, retention, Kind.MANUAL, Kind.SCHEDULED)
-    limit = _find_limit(dated, retention, Kind.MANUAL, Kind.SCHEDULED, Kind.DAILY)
-    kept = [one for one in dated if one.second >= (limit if one.kind in _AUTOMATIC else own_limit)]
+    own_limit = _find_limit(ranks, retention, Kind.MANUAL, Kind.SCHEDULED)
+    limit = _find_limit(ranks, retention, Kind.MANUAL, Kind.SCHEDULED, Kind.DAILY)
+    kept = [one for one in dated if ranks[one] >= (limit if one.kind in _AUTOMATIC else own_limit)]
     if retention.window_s:
-        start_s = now_s - retention.window_s
-        kept += _list_window(dated, start_s)
+        kept += _list_window(dated, now_s, retention)
         # A manual snapshot may have no place, and its owner may delete it.
-        kept += _list_window([one for one in dated if one.kind is not Kind.MANUAL], start_s)
+        kept += _list_window(
+            [one for one in dated if one.kind is not Kind.MANUAL], now_s, retention
+        )
     return {*others[: retention.count], *(one.snapshot_id for one in kept)}
 
 
@@ -166,19 +182,42 @@ def list_expired_segments(bases: Sequence[Base], folders: Folders, present: str)
     return expired
 
 
-def _sort(ids: Iterable[str], folder: str) -> list[Dated]:
-    return sorted(filter(None, (parse_dated(one, folder) for one in ids)))
+def find_window_end(bases: Sequence[Base], now_s: int) -> int:
+    """Return the time from which a recovery window counts back. ``bases`` has the latest first.
 
-
-def _find_limit(dated: Iterable[Dated], retention: Retention, *kinds: Kind) -> int:
-    """Return the time of the oldest snapshot that the count keeps; 0 while there are fewer.
-
-    A copy counts once.
+    A jump of the clock counts only after two snapshots, because one wrong time would empty the window.
     """
-    seconds = sorted({one.second for one in dated if one.kind in kinds})
-    return seconds[-retention.count] if len(seconds) >= retention.count else 0
+    seconds = [second for one in bases if (second := read_second(one.snapshot_id))]
+    steps = pairwise([now_s, *seconds[:2]])
+    return min([now_s, *(before for after, before in steps if after - before > JUMP_S)])
 
 
-def _list_window(dated: Sequence[Dated], start_s: int) -> Sequence[Dated]:
-    """Return the last snapshot before a time, and all later ones."""
-    return dated[max(sum(one.second < start_s for one in dated) - 1, 0) :]
+def _parse(ids: Sequence[str], folder: str) -> list[Dated]:
+    """Return the dated snapshots in reverse: the earliest first."""
+    return list(filter(None, (parse_dated(one, folder) for one in reversed(ids))))
+
+
+def _rank(dated: Sequence[Dated]) -> dict[Dated, int]:
+    """Number snapshots in their order. A copy shares the number of its original."""
+    by_second = {one.second: number for number, one in enumerate(dated)}
+    return {one: by_second[one.second] for one in dated}
+
+
+def _find_limit(ranks: Mapping[Dated, int], retention: Retention, *kinds: Kind) -> int:
+    """Return the rank of the earliest snapshot that the count keeps; 0 while there are fewer."""
+    counted = sorted({rank for one, rank in ranks.items() if one.kind in kinds})
+    return counted[-retention.count] if len(counted) >= retention.count else 0
+
+
+def _list_window(dated: Sequence[Dated], now_s: int, retention: Retention) -> Sequence[Dated]:
+    """Return the last snapshot that is certainly before a window, and all later ones.
+
+    A time in the future proves nothing. Neither does one that is earlier than its predecessor's.
+    """
+    first = peak_s = 0
+    for at, one in enumerate(dated):
+        if peak_s <= one.second <= now_s:
+            if one.second >= now_s - retention.window_s:
+                break
+            first, peak_s = at, one.second
+    return dated[first:]

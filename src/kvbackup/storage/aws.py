@@ -6,11 +6,12 @@ import re
 import tempfile
 import threading
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from botocore import exceptions
+from botocore import UNSIGNED, exceptions
+from botocore.config import Config
 from botocore.configprovider import ConfiguredEndpointProvider
 from botocore.session import Session
 
@@ -139,12 +140,14 @@ def _open_session(files: Mapping[str, bytes]) -> Any:
 
 def _find_endpoint(session: Any) -> str:
     if session.get_config_variable("ignore_configured_endpoint_urls"):
-        return AMAZON
+        return _resolve_endpoint(session)
     provider = ConfiguredEndpointProvider(session.full_config, session.get_scoped_config(), "s3")
     try:
-        endpoint = str(provider.provide() or AMAZON).rstrip("/")
+        endpoint = str(provider.provide() or "").rstrip("/")
     except AttributeError:
         raise BackupError("in [services] of AWS's config, indent the lines below `s3 =`") from None
+    if not endpoint:
+        return _resolve_endpoint(session)
     if "@" in endpoint:
         raise BackupError("AWS_ENDPOINT_URL has a login before the host: leave that out")
     if not is_endpoint(endpoint):
@@ -153,6 +156,17 @@ def _find_endpoint(session: Any) -> str:
             "path: set AWS_ENDPOINT_URL"
         )
     return endpoint
+
+
+def _resolve_endpoint(session: Any) -> str:
+    """Return Amazon's endpoint for the region, and the FIPS and dual-stack settings. It sends nothing."""
+    region = session.get_config_variable("region") or "us-east-1"
+    if _DECORATED.search(region):
+        return AMAZON  # the caller explains it
+    config = Config(signature_version=UNSIGNED, defaults_mode="legacy")  # `auto` asks the instance
+    with closing(session.create_client("s3", region, config=config)) as client:
+        endpoint = str(client.meta.endpoint_url)
+    return AMAZON if endpoint == f"https://s3.{region}.amazonaws.com" else endpoint
 
 
 def _read_bundle(path: str) -> str:

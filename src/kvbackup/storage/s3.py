@@ -73,6 +73,8 @@ class S3Storage(Storage):
     ) -> None:
         """``log_in`` gives renewed credentials, which replace the bucket's."""
         self._bucket = bucket
+        self._checked_name = re.sub(r"-(s3alias|-ol-s3)$", "-alias", bucket.name)
+        """What `minio` gets to check: it refuses the aliases of access points. See `_Client`."""
         self._terms = terms
         self._proxy = proxy
         self._log_in = log_in or partial(
@@ -94,7 +96,7 @@ class S3Storage(Storage):
     def _ask(self) -> str:
         try:
             with self._connect(is_brief=True) as client:
-                next(client.list_objects(self._bucket.name, self._name("")), None)
+                next(client.list_objects(self._checked_name, self._name("")), None)
         except BackupError as need:
             return str(need)
         return ""
@@ -110,7 +112,7 @@ class S3Storage(Storage):
             self._drop_unfinished(client, name.rpartition("/")[0])
             try:
                 client.put_object(
-                    self._bucket.name,
+                    self._checked_name,
                     self._name(name),
                     cast("BinaryIO", sent),
                     size_bytes,
@@ -133,7 +135,7 @@ class S3Storage(Storage):
     def _has_stored(self, client: minio.Minio, name: str, sent: _SentContent) -> bool:
         """Whether the store has an object with exactly this content; a damaged one is removed."""
         try:
-            found = client.stat_object(self._bucket.name, self._name(name))
+            found = client.stat_object(self._checked_name, self._name(name))
             if found.size == sent.size_bytes and found.etag == sent.make_etag():
                 return True
             # With encryption by the server, and in some stores always, the tag is no checksum.
@@ -146,7 +148,7 @@ class S3Storage(Storage):
             raise
         if digest.digest() == sent.digest.digest():
             return True
-        client.remove_object(self._bucket.name, self._name(name))
+        client.remove_object(self._checked_name, self._name(name))
         return False
 
     def _drop_unfinished(self, client: minio.Minio, folder: str) -> None:
@@ -154,12 +156,12 @@ class S3Storage(Storage):
         began_before = datetime.now(timezone.utc) - UNFINISHED
         with suppress(Exception):  # optional, and stores answer this request in many ways
             found = client._list_multipart_uploads(  # noqa: SLF001 - there is no other way
-                self._bucket.name, prefix=self._name(f"{folder}/")
+                self._checked_name, prefix=self._name(f"{folder}/")
             )
             for upload in found.uploads:
                 if upload.initiated_time and upload.initiated_time < began_before:
                     client._abort_multipart_upload(  # noqa: SLF001
-                        self._bucket.name, str(upload.object_name), str(upload.upload_id)
+                        self._checked_name, str(upload.object_name), str(upload.upload_id)
                     )
 
     def list_objects(self, folder: str, skipped: str = "") -> list[Entry]:
@@ -181,7 +183,7 @@ class S3Storage(Storage):
         A folder that was made in a store's console is an object, and is listed within itself. `minio`
         cannot ask for a folder without a name, or with a dot for it.
         """
-        for entry in client.list_objects(self._bucket.name, prefix, recursive=not skipped):
+        for entry in client.list_objects(self._checked_name, prefix, recursive=not skipped):
             name = str(entry.object_name)
             if not entry.is_dir:
                 yield entry
@@ -201,7 +203,7 @@ class S3Storage(Storage):
                     next(pieces, b"")
                 headers: Mapping[str, str] = download.headers
             except minio.S3Error:  # it may be empty, or in cold storage
-                headers = client.stat_object(self._bucket.name, self._name(name)).metadata or {}
+                headers = client.stat_object(self._checked_name, self._name(name)).metadata or {}
         lower = ((header.lower(), value) for header, value in headers.items())
         return {
             key.removeprefix(METADATA): value for key, value in lower if key.startswith(METADATA)
@@ -213,7 +215,7 @@ class S3Storage(Storage):
         sent = _SentContent(io.BytesIO(data), part_bytes)
         with self._connect() as client:
             client.put_object(
-                self._bucket.name,
+                self._checked_name,
                 self._name(name),
                 cast("BinaryIO", sent),
                 len(data),
@@ -237,7 +239,7 @@ class S3Storage(Storage):
                 yield from pool.map(read, some)
 
     def _download_start(self, client: minio.Minio, name: str, size_bytes: int) -> Download:
-        request = partial(client.get_object, self._bucket.name, self._name(name))
+        request = partial(client.get_object, self._checked_name, self._name(name))
         return Download(lambda offset: request(offset, size_bytes - offset))
 
     def _read_start(self, client: minio.Minio, name: str, size_bytes: int) -> bytes:
@@ -253,14 +255,14 @@ class S3Storage(Storage):
     def delete(self, names: Iterable[str]) -> None:
         with self._connect() as client:
             for name in names:
-                client.remove_object(self._bucket.name, self._name(name))
+                client.remove_object(self._checked_name, self._name(name))
 
     def read(self, name: str) -> Generator[bytes, None, None]:
         with self._connect() as client:
             yield from self._download(client, name).read_pieces()
 
     def _download(self, client: minio.Minio, name: str) -> Download:
-        return Download(partial(client.get_object, self._bucket.name, self._name(name)))
+        return Download(partial(client.get_object, self._checked_name, self._name(name)))
 
     def _name(self, name: str) -> str:
         path = self._bucket.path
@@ -283,6 +285,7 @@ class S3Storage(Storage):
                 region=bucket.region or find_region(pool, bucket),
                 http_client=pool,
             )
+            client.bucket_name = bucket.name
             if bucket.uri_style == "path":
                 client.disable_virtual_style_endpoint()  # type: ignore[no-untyped-call]
             elif bucket.uri_style == "host":
@@ -357,9 +360,13 @@ class _Logins(Provider):
 class _Client(minio.Minio):
     """Adds checksums, repeats what only an error's code shows to be passing, and names objects."""
 
+    bucket_name: str
+    """Every request goes to this bucket."""
+
     def _url_open(  # type: ignore[override]  # `minio` passes the rest by name
         self, method: str, region: str, **request: Any
     ) -> urllib3.BaseHTTPResponse:
+        request["bucket_name"] = self.bucket_name
         headers = dict(request.pop("headers", None) or {})
         if method == "PUT":  # Object Lock demands it, and `minio` sends it only over https
             digest = hashlib.md5(request.get("body") or b"", usedforsecurity=False).digest()

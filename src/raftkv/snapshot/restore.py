@@ -56,6 +56,7 @@ def import_file(
     continuation: Continuation | None = None,
     tell: Callable[[int], None] = lambda _: None,
     scratch: Path | None = None,
+    seen_revision: int = 0,
 ) -> Restored:
     """Fill an empty backend from a snapshot file; not yet committed.
 
@@ -69,6 +70,7 @@ def import_file(
         continuation: changes after the snapshot, to be restored as well.
         tell: hears now and then how many rows are done.
         scratch: where to compact the changes, if a bump discards their history anyway.
+        seen_revision: one that a bump must exceed; see ``choose_bump``.
 
     Raises:
         DamagedDatabaseError: no snapshot, a damaged one, or one that cannot be raised by so much;
@@ -103,6 +105,7 @@ def import_file(
     found.revision = max(found.revision, _read_own_revision(path, own))
     v2_index = form.decode_number(own.get(form.OWN_V2_INDEX, bytes(8)), "the v2 index")
     if bump_revision:
+        bump_revision = choose_bump(found.revision, bump_revision, seen_revision)
         _check_bump(path, found.revision, bump_revision)
         found.revision += bump_revision
         found.compact_revision = found.revision
@@ -115,6 +118,15 @@ def import_file(
         ]
     )
     return found
+
+
+def choose_bump(revision: int, step: int, seen_revision: int) -> int:
+    """Return the least multiple of a step that leads over half a step beyond a seen revision.
+
+    Whole steps give all machines the same result, even if some more changes are archived between their
+    restores. The half step covers changes that were never archived.
+    """
+    return step * ((max(0, seen_revision - revision) + step // 2) // step + 1)
 
 
 def _read_own_revision(path: Path, own: dict[bytes, bytes]) -> int:

@@ -142,6 +142,7 @@ def restore(
     skip_hash_check: bool,
     bump_revision: int = 0,
     continuation: Continuation | None = None,
+    seen_revision: int = 0,
 ) -> None:
     """Make a data directory: all rows of the snapshot, a new log with a new cluster's members.
 
@@ -149,7 +150,7 @@ def restore(
 
     With a bump, revisions (and the index of v2) go on that much above the snapshot's, so that no
     client of the former cluster sees them go back; and everything below counts as compacted, so
-    that its watches end instead of missing events.
+    that its watches end instead of missing events. See ``choose_bump`` for ``seen_revision``.
 
     Raises:
         UsageError: contradictory flags, a damaged snapshot, or a directory that exists.
@@ -158,7 +159,12 @@ def restore(
     cluster_id, member_id, members = check_target(target)
     tell = partial(Progress().tell, "{:,} rows restored")
     fill = partial(
-        import_file, path, bump_revision=bump_revision, continuation=continuation, tell=tell
+        import_file,
+        path,
+        bump_revision=bump_revision,
+        continuation=continuation,
+        tell=tell,
+        seen_revision=seen_revision,
     )
     try:
         with (

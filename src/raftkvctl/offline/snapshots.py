@@ -159,7 +159,8 @@ def _add_restore_flags(command: argparse.ArgumentParser) -> None:
         type=int,
         default=0,
         metavar="N",
-        help="increase the latest revision by N after the restore; requires --mark-compacted",
+        help="increase the latest revision by N after the restore, or by a multiple of N that "
+        "exceeds every revision in the backup repository; requires --mark-compacted",
     )
     command.add_argument("--initial-memory-map-size", type=int, default=0, help=argparse.SUPPRESS)
     command.add_argument(
@@ -320,7 +321,7 @@ def _snapshot_list(options: Options, arguments: argparse.Namespace) -> int:
 
 @contextmanager
 def _open_source(
-    arguments: argparse.Namespace, near: Path | None = None
+    arguments: argparse.Namespace, near: Path | None = None, *, verifies: bool = False
 ) -> Iterator[tuple[Path, Continuation | None]]:
     """Give the database that a command names, and the changes after it. ``near`` has room for copies."""
     from kvbackup.errors import BeyondEndError  # noqa: PLC0415
@@ -335,7 +336,7 @@ def _open_source(
             raise UsageError(f"--to-revision={arguments.to_revision} is negative")
         point = Point(archived.read_time(arguments.to_time), arguments.to_revision)
         try:
-            with open_backup(source, point, arguments, near) as backup:
+            with open_backup(source, point, arguments, near, verifies=verifies) as backup:
                 yield backup.database, backup.continuation
         except BeyondEndError as error:
             raise UsageError(str(error)) from None
@@ -353,7 +354,7 @@ def _snapshot_verify(options: Options, arguments: argparse.Namespace) -> int:
     del options
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
 
-    with _open_source(arguments) as (database, continuation):
+    with _open_source(arguments, verifies=True) as (database, continuation):
         revision = restore.verify(database, continuation)
     print(f"Revision {revision} can be restored")
     return 0
@@ -362,6 +363,7 @@ def _snapshot_verify(options: Options, arguments: argparse.Namespace) -> int:
 def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
     del options
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
+    from raftkvctl.past.repositories import find_highest_revision  # noqa: PLC0415
 
     if arguments.bump_revision < 0 or arguments.mark_compacted != (arguments.bump_revision > 0):
         raise UsageError("--bump-revision needs a number above 0, together with --mark-compacted")
@@ -381,6 +383,7 @@ def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
             skip_hash_check=arguments.skip_hash_check,
             bump_revision=arguments.bump_revision,
             continuation=continuation,
+            seen_revision=find_highest_revision(arguments.file) if arguments.bump_revision else 0,
         )
     if continuation:
         print(f"Restored up to revision {continuation.revision}")

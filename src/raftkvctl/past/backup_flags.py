@@ -9,8 +9,21 @@ from pathlib import Path
 
 
 def parse_source(text: str) -> Path | str:
-    """Return the URL of a repository as it is, and anything else as a path."""
-    return text if "://" in text else Path(text)
+    """Return the URL of a repository as it is, and anything else as a path.
+
+    A mistyped URL is refused, unless an earlier release has already made a local backup of that name.
+    """
+    if "://" in text:
+        return text
+    if text.lower().startswith(("s3:", "file:/")):
+        problem = (
+            f"{text} is neither s3://BUCKET/PREFIX nor file:///FOLDER: correct the URL, or write "
+            f"./{text} for a local path"
+        )
+        if not os.path.lexists(text):
+            raise argparse.ArgumentTypeError(problem)
+        print(f"Warning: using a local path. {problem}", file=sys.stderr)
+    return Path(text)
 
 
 def add_key_flags(command: argparse.ArgumentParser, *, writes: bool = False) -> None:

@@ -16,7 +16,7 @@ from kvbackup import snapshot_files
 from kvbackup.errors import BackupError, Terms
 from kvbackup.progress import Meter
 from kvbackup.repository import layout
-from kvbackup.repository.latest import describe_omitted, list_doubts
+from kvbackup.repository.latest import demand_current, describe_omitted, list_doubts
 from kvbackup.repository.ownership import find_repository, list_repositories
 from kvbackup.repository.planning import Point, needs_changes
 from kvbackup.repository.repository import Repository
@@ -46,6 +46,7 @@ TERMS: Final = Terms(
     region="AWS_REGION",
     authority="AWS_CA_BUNDLE",
     settings="AWS_ENDPOINT_URL and the URL",
+    restore="raftkvctl snapshot restore {}",
 )
 
 
@@ -126,6 +127,10 @@ def open_for_writing(url: str, arguments: argparse.Namespace) -> tuple[Repositor
     )
     if not arguments.new_key and (locked := repository.find_other_key()):
         raise BackupError(f"{locked}. To change the key, add --new-key")
+    if not arguments.new_key and repository.is_key_retired():
+        raise BackupError(
+            f"{url} has another key: {TERMS.set_key}. To change the key, add --new-key"
+        )
     return repository, location.root
 
 
@@ -139,11 +144,17 @@ def list_folders(location: Location, *, nested: bool = False) -> list[str]:
 
 @contextmanager
 def open_backup(
-    source: Path | str, point: Point, arguments: argparse.Namespace, near: Path | None = None
+    source: Path | str,
+    point: Point,
+    arguments: argparse.Namespace,
+    near: Path | None = None,
+    *,
+    verifies: bool = False,
 ) -> Iterator[Backup]:
     """Download, decrypt and unpack a backup into a temporary folder, on the disk of ``near``.
 
-    A repository gives its latest state unless the point names another one.
+    A repository gives its latest state unless the point names another one. If the caller ``verifies``
+    that state, it must be of the current history.
     """
     keys = read_keys(arguments)
     parent = next(path for path in (near, *near.parents) if path.is_dir()) if near else None
@@ -155,7 +166,7 @@ def open_backup(
         scratch = Path(directory)
         packed = scratch / "packed"
         if isinstance(source, str):
-            name, parts = _download(locate(source), point, keys, packed)
+            name, parts = _download(locate(source), point, keys, packed, verifies=verifies)
         else:
             name, parts = str(source), None
             packed = _decrypt(source, keys, packed)
@@ -213,18 +224,37 @@ def _decrypt(source: Path, keys: Sequence[str], target: Path) -> Path:
     return target
 
 
+def find_highest_revision(source: Path | str) -> int:
+    """Return the highest revision that a source's repository knows; 0 for a plain file."""
+    if isinstance(source, Path):
+        return 0
+    location = locate(source)
+    try:
+        return open_folder(location, _find_folder(location), ()).find_highest_revision(CATALOGUED)
+    except BackupError as error:
+        if not layout.is_snapshot(location.name):
+            raise
+        say(f"Warning: --bump-revision counts from this snapshot alone: {error}")
+        return 0
+
+
+def _find_folder(location: Location) -> str:
+    if layout.is_snapshot(location.name):
+        return find_repository(location.storage, location.name)
+    folder, *others = folders = list_folders(location)
+    if others:
+        urls = ", ".join(location.root + one for one in folders)
+        raise UsageError(f"there are several repositories: name one of {urls}")
+    return folder
+
+
 def _download(
-    location: Location, point: Point, keys: Sequence[str], packed: Path
+    location: Location, point: Point, keys: Sequence[str], packed: Path, *, verifies: bool
 ) -> tuple[str, Generator[Part, None, None] | None]:
     """Download the snapshot for a point. Return its URL, and the changes after it if any are needed."""
     if layout.is_snapshot(location.name):
-        folder = find_repository(location.storage, location.name)
         point = replace(point, snapshot_id=location.name)
-    else:
-        folder, *others = folders = list_folders(location)
-        if others:
-            urls = ", ".join(location.root + one for one in folders)
-            raise UsageError(f"there are several repositories: name one of {urls}")
+    folder = _find_folder(location)
     repository = open_folder(location, folder, keys)
     restorer = Restorer(repository)
     if alone := restorer.find_snapshot_at(point, CATALOGUED):
@@ -235,8 +265,15 @@ def _download(
             say(f"Warning: {omitted}")
         return location.root + alone, None
     chosen = restorer.choose(point, CATALOGUED)
+    if verifies and point == Point():
+        demand_current(repository, chosen)
     url = location.root + chosen.base.snapshot_id
     say(f"Reading {url}")
+    is_earlier = chosen.base.cluster != chosen.order.clusters[0]
+    if is_earlier and point.revision and not (point.second or point.snapshot_id):
+        say(
+            f"Warning: revision {point.revision} comes from an earlier cluster than the latest one"
+        )
     for doubt in list_doubts(repository, chosen, CATALOGUED) if point == Point() else ():
         say(f"Warning: {doubt}")
     restorer.fetch_snapshot(chosen.base.snapshot_id, packed)

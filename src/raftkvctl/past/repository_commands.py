@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import argparse
 import tempfile
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from kvbackup.archiver.report import read_report
 from kvbackup.archiver.uploading import Archiver, ArchiverOptions
-from kvbackup.repository.histories import make_branch
 from kvbackup.repository.ranges import describe_ranges
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention, parse_window
@@ -35,7 +33,8 @@ def list_snapshots(options: Options, arguments: argparse.Namespace) -> int:
     documents = []
     for folder in repositories.list_folders(location, nested=True):
         repository = repositories.open_folder(location, folder, keys)
-        entries, ranges = repository.list_snapshots(), describe_ranges(repository, CATALOGUED)
+        entries = repository.list_snapshots(CATALOGUED)
+        ranges = describe_ranges(repository, CATALOGUED)
         snapshots = [
             {"url": location.root + one.name, "size": one.size_bytes, "time": one.modified_at}
             for one in entries
@@ -61,6 +60,8 @@ def save(options: Options, arguments: argparse.Namespace) -> int:
     repository, root = repositories.open_for_writing(arguments.file, arguments)
     raise_signals()
     with connect(options) as client, tempfile.TemporaryDirectory(prefix="raftkvctl-") as scratch:
+        client.status()  # a wrong endpoint must not retire the running archiver's key
+        repository.adopt_key(is_new=arguments.new_key)
         snapshot_id, has_place = save_snapshot(client, repository, Path(scratch), retention, say)
     if not has_place:
         say("Warning: the member has no quorum, so archived changes do not continue this snapshot")
@@ -102,6 +103,7 @@ def archive(
         cluster_id, _, _ = look_at_any(client)
         if has_namespace(client):
             raise UsageError(NAMESPACE)
+    repository.adopt_key(is_new=arguments.new_key)
     wanted = ArchiverOptions(
         options.endpoints, age_s, branch=repository.find_branch(cluster_id), shares_disk=False
     )
@@ -143,7 +145,8 @@ class _Supervisor:
             if self._is_stopped or not archiver.run() or self._is_stopped:
                 break
             say("The cluster has left its history: beginning another one")
-            wanted = replace(wanted, branch=make_branch(wanted.branch, int(time.time()), 0))
+            branch = self._repository.choose_next_branch(archiver.cluster_id, wanted.branch)
+            wanted = replace(wanted, branch=branch)
         self._make(replace(wanted, collects=False)).flush()
 
     def _make(self, wanted: ArchiverOptions) -> Archiver:

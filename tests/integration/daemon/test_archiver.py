@@ -23,7 +23,6 @@ from kvbackup.errors import BackupError
 from kvbackup.repository.histories import make_branch, name_history
 from kvbackup.repository.layout import format_place
 from kvbackup.repository.repository import Repository
-from kvbackup.repository.restoring import Restorer
 from kvbackup.repository.retention import Retention
 from kvbackup.storage import encryption
 from kvbackup.storage.interface import Entry
@@ -33,6 +32,7 @@ from kvclient.archive.folder import History, list_spans
 from tests.integration.daemon.test_standby import standby_command
 from tests.kit.memory_storage import FakeStore
 from tests.kit.servers import Cluster
+from tests.kit.streamed_segments import stream_into
 from tests.kit.waiting import wait_for
 
 
@@ -501,7 +501,7 @@ class Rebuilt:
         for found in self.next.archive.list_restorable():
             folder = self._home / found.history
             folder.mkdir()
-            Restorer(self.next.archive).fetch(found, folder)
+            stream_into(self.next.archive, found, folder)
             history = History(folder, found.base.revision)
             rows = history.rows(history.last_revision)
             values.append([decode(KeyValue, row).value for _, row in rows])
@@ -681,7 +681,7 @@ def test_changes_keep_the_key_that_they_were_archived_with(
                     wait_for(has_revision(unit.archive, cluster_id, last), 20, "in the bucket")
     (tmp_path / "fetched").mkdir()
     (found,) = old.archive.list_restorable()
-    Restorer(old.archive).fetch(found, tmp_path / "fetched", revision=revision + 1)
+    stream_into(old.archive, found, tmp_path / "fetched", revision=revision + 1)
     assert History(tmp_path / "fetched", revision).last_revision == revision + 1
 
 

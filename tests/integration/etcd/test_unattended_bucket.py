@@ -6,6 +6,8 @@ from contextlib import ExitStack, contextmanager
 import jubilant
 import pytest
 
+from kvbackup.repository.layout import name_snapshot, read_second
+from kvbackup.repository.retention import DAY_S
 from kvbackup.storage.bucket import Bucket
 from kvbackup.storage.s3 import S3Storage
 from kvclient import Client
@@ -135,6 +137,47 @@ def test_a_drill_fits_a_small_disk_and_notices_lost_changes(tmp_path):
             juju.run("etcd/0", "restore-drill")
         wait_for(lambda: len(list_triggered(juju, "etcd/0")) == 2, 60, "a snapshot follows")
         assert juju.run("etcd/0", "restore-drill").results["result"] == "passed"
+
+
+def test_a_new_application_gets_the_last_write_after_an_undone_restore(tmp_path):
+    def save(value):
+        Keys(juju, tmp_path).put("colour", value)
+        return juju.run("etcd/0", "snapshot").results["snapshot"]["id"]
+
+    def restore(app, **params):
+        results = juju.run(f"{app}/0", "restore", params).results
+        wait_healthy(juju, 1, app)
+        return int(results["restore"]["revision"])
+
+    with open_model() as juju, relate_bucket(juju, tmp_path) as server:
+        wait_for_app(juju, "etcd", "active", "verified snapshot")
+        first, before = save("first"), save("before the restore")
+        restore("etcd", id=first)
+        abandoned = save("abandoned")
+        restore("etcd", id=before)
+        storage = S3Storage(Bucket("backups", server.access_key, server.secret_key, server.url))
+        folder = first.partition("/")[0]
+        for days, name in ((30, save("undone")), (31, abandoned)):  # as if a clock had been ahead
+            data, ahead = b"".join(storage.read(name)), read_second(name) + days * DAY_S
+            metadata = storage.read_metadata(name)
+            storage.upload(f"{folder}/{name_snapshot(ahead)}", [data], len(data), metadata)
+        latest = save("nearly the last")
+        last = Keys(juju, tmp_path).put("colour", "last")
+        wait_for(
+            lambda: any(one.name.endswith(f"0{last}.changes") for one in storage.list_objects("")),
+            60,
+            "the write is in the bucket",
+        )
+        assert juju.run("etcd/0", "restore-drill").results["result"] == "passed"
+        juju.cli("fault", "crash", "etcd/0")
+        juju.deploy(ETCD, "new-etcd")
+        juju.integrate("new-etcd:s3-parameters", PROVIDER)
+        wait_for_app(juju, "new-etcd", "active", "verified snapshot")
+        listed = juju.run("new-etcd/0", "list-snapshots").results["output"]
+        assert re.findall(rf"id=({folder}/etcd-\S+)", listed)[0] == latest
+        assert restore("new-etcd", id=first) > last
+        restore("new-etcd", repository=folder)
+        assert Keys(juju, tmp_path, "new-etcd").get("colour") == "last"
 
 
 def restore_by_the_manual(server, folder):

@@ -42,6 +42,7 @@ from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
 from tests.kit.memory_storage import FakeStore
+from tests.kit.streamed_segments import stream_into
 from tests.kit.sweeps import SWEEP
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 
@@ -248,7 +249,7 @@ class Story:
 
     def check(self, found: Restorable, folder: Path) -> None:
         folder.mkdir()
-        Restorer(self.archive).fetch(found, folder)
+        stream_into(self.archive, found, folder)
         own, whole = self.snapshots[found.base.snapshot_id], self.histories[found.history]
         changes = History(folder, found.base.revision).rows(found.last_revision, *own[-1:])
         assert [*own, *changes] == whole[: found.last_revision - 1]
@@ -292,9 +293,9 @@ class Story:
             rest = f"is revision {last}$"
             rest += "|alone restores that snapshot$" if last <= found.base.revision else ""
             with pytest.raises(BackupError, match=rest):
-                Restorer(self.archive).fetch(found, folder, revision=found.last_revision)
+                stream_into(self.archive, found, folder, revision=found.last_revision)
         if last > found.base.revision:
-            Restorer(self.archive).fetch(found, folder, revision=last)
+            stream_into(self.archive, found, folder, revision=last)
             own = self.snapshots[found.base.snapshot_id]
             changes = History(folder, found.base.revision).rows(last, *own[-1:])
             assert [*own, *changes] == self.histories[found.history][: last - 1]
@@ -407,7 +408,7 @@ def test_two_histories_that_arrive_in_any_order_are_never_mixed(seed, tmp_path):
     for segment in story.rng.sample(segments, len(segments)):
         story.archive.write_segment("1", *segment)
     (found,) = story.archive.list_restorable()
-    Restorer(story.archive).fetch(found, tmp_path)
+    stream_into(story.archive, found, tmp_path)
     for last in range(found.base.revision, found.last_revision + 1):
         with suppress(ArchiveError):
             restored = [*kept, *History(tmp_path, found.base.revision).rows(last, kept[-1])]

@@ -43,6 +43,7 @@ from kvbackup.storage.bucket import Bucket
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time, parse_time
 from tests.kit.memory_storage import FakeStore
+from tests.kit.streamed_segments import stream_into
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
@@ -410,7 +411,7 @@ def test_segments_are_encrypted_like_snapshots(store, tmp_path):
     assert archive.read_end(archive.list_restorable()[0]).last == 40
     target = tmp_path / "fetched"
     target.mkdir()
-    Restorer(archive).fetch(archive.list_restorable()[0], target, second=NOON + 35)
+    stream_into(archive, archive.list_restorable()[0], target, second=NOON + 35)
     assert (target / name_segment(31, 40)).read_bytes() == data
     for key, reason in (("", "set the option snapshot-key"), (KEY + "x", "another key")):
         with pytest.raises(BackupError, match=reason):
@@ -427,7 +428,7 @@ def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, t
     found = present.list_restorable()
     assert [present.has_key(one) for one in found] == [True, False, False]
     assert not former.has_key(found[0])
-    Restorer(present).fetch(found[0], tmp_path)
+    stream_into(present, found[0], tmp_path)
     assert list_spans(tmp_path) == [Span(41, 50)]
 
 
@@ -449,7 +450,7 @@ def test_a_snapshot_needs_no_damaged_changes_that_it_has_itself(store, tmp_path,
     archive.write_segment("1", name_segment(11, 20), make_segment(11, 20))
     name = archive.list_segments("1")[Span(11, 20)]
     store.objects[name] = store.objects[name][:left]
-    Restorer(archive).fetch(archive.list_restorable()[0], tmp_path)
+    stream_into(archive, archive.list_restorable()[0], tmp_path)
     assert list_spans(tmp_path) == [Span(21, 30)]
 
 
@@ -461,7 +462,7 @@ def test_a_segment_that_the_snapshot_does_not_need_is_downloaded_once(store, tmp
         return read_many(names)
 
     store.read_many = note
-    Restorer(archive).fetch(archive.list_restorable()[0], tmp_path)
+    stream_into(archive, archive.list_restorable()[0], tmp_path)
     assert list_spans(tmp_path) == [Span(11, 20), Span(21, 30)]
     assert asked == [f"app/changes/1/{name_segment(*span)}" for span in list_spans(tmp_path)]
 
@@ -524,19 +525,23 @@ def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_pat
             join(11, 40)
 
     store.read_many = read_beside_an_archiver
-    Restorer(archive).fetch(found, tmp_path, revision=35)
+    stream_into(archive, found, tmp_path, revision=35)
     assert list_spans(tmp_path) == [Span(1, 20), Span(11, 40)]
     store.read_many = reading
     store.objects[f"app/changes/1/{name_segment(11, 40)}"] = b"damaged"
     with pytest.raises(BackupError, match="is no segment of changes"):
-        Restorer(archive).fetch(found, tmp_path)
+        stream_into(archive, found, tmp_path)
 
 
 def test_downloads_leave_the_member_its_room(store, tmp_path, monkeypatch):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=MEMBER_BYTES))
     archive = Repository(store, "app")
     with pytest.raises(NeedsOperator, match="have to stay"):
-        Restorer(archive, open_sparing).fetch(archive.list_restorable()[0], tmp_path)
+        list(
+            Restorer(archive, open_sparing).stream(
+                archive.list_restorable()[0], Point(NOON + 25), tmp_path
+            )
+        )
 
 
 @pytest.mark.parametrize("action", ["restore", "verify-snapshot"])
@@ -598,7 +603,7 @@ def test_a_branch_keeps_its_changes_when_a_former_leader_joins_them_with_lost_on
     archive.write_segment("1", name_segment(1, 30), make_segment(1, 30))
     found = archive.list_restorable()[-1]
     assert (found.history, found.base.revision, found.last_revision) == (history, 5, 25)
-    Restorer(archive).fetch(found, tmp_path)
+    stream_into(archive, found, tmp_path)
     assert (tmp_path / name_segment(1, 20)).read_bytes() == make_segment(1, 20)
     assert list_spans(tmp_path) == [Span(1, 20), Span(21, 25)]
     assert [revision_of(row) for row in archive.read_newest(history, 20)] == [20]
@@ -630,7 +635,7 @@ def test_an_archive_that_an_earlier_charm_has_set_aside_keeps_its_snapshots(stor
     assert set(archive.list_segments("1")) == {Span(2, 4), Span(21, 40)}
     found = archive.list_restorable()
     assert [(one.base.revision, one.last_revision) for one in found] == [(20, 30), (5, 30)]
-    Restorer(archive).fetch(found[0], tmp_path)
+    stream_into(archive, found[0], tmp_path)
     assert list_spans(tmp_path) == [Span(11, 20), Span(21, 30)]
     store.made["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_time(NOON + 61)
     assert archive.list_restorable()[0].last_revision == 40
@@ -1062,7 +1067,7 @@ def test_other_segments_stand_in_for_a_damaged_one(store, tmp_path):
         store.objects[f"app/changes/1/{name_segment(*span)}"] = make_segment(*span)
     store.objects[f"app/changes/1/{name_segment(11, 20)}"] = make_segment(11, 20)[:-1]
     archive = Repository(store, "app")
-    Restorer(archive).fetch(Restorer(archive).choose(Point(revision=19)), tmp_path, revision=19)
+    stream_into(archive, Restorer(archive).choose(Point(revision=19)), tmp_path, revision=19)
     assert list_spans(tmp_path) == [(1, 10), (11, 14), (15, 20)]
 
 
@@ -1072,9 +1077,7 @@ def test_a_refusal_suggests_no_revision_that_is_refused_as_well(store, tmp_path)
     with pytest.raises(
         BackupError, match=r"; id=app/etcd-snapshot-2026-01-02-00.00.02.tar.gz alone restores"
     ):
-        Restorer(archive).fetch(
-            Restorer(archive).choose(Point(revision=25)), tmp_path, revision=25
-        )
+        stream_into(archive, Restorer(archive).choose(Point(revision=25)), tmp_path, revision=25)
 
 
 @pytest.mark.parametrize("now_s", [0, 2026, 946_684_800, NOON])

@@ -9,6 +9,7 @@ from http.server import BaseHTTPRequestHandler
 from itertools import count
 
 import pytest
+import urllib3
 
 from kvbackup.errors import PLAIN_TERMS, BackupError
 from kvbackup.storage import urls
@@ -200,3 +201,38 @@ def test_a_role_is_found_and_renewed(source, tmp_path, monkeypatch):
     assert (first.access_key[:5], first.session_token) == ("role-", "t")
     if source != "instance":  # `botocore` puts that renewal off by some minutes
         assert first != second
+
+
+CHINA, FIPS = {"AWS_REGION": "cn-north-1"}, {"AWS_USE_FIPS_ENDPOINT": "true"}
+DUAL_STACK = {"AWS_USE_DUALSTACK_ENDPOINT": "true"}
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "host"),
+    [
+        ("backups", {}, "s3.us-west-2.amazonaws.com"),
+        ("backups", CHINA, "s3.cn-north-1.amazonaws.com.cn"),
+        ("backups", CHINA | DUAL_STACK, "s3.dualstack.cn-north-1.amazonaws.com.cn"),
+        ("backups", FIPS, "s3-fips.us-west-2.amazonaws.com"),
+        ("backups", FIPS | DUAL_STACK, "s3-fips.dualstack.us-west-2.amazonaws.com"),
+        ("backups", FIPS | {"AWS_REGION": "us-gov-west-1"}, "s3-fips.us-gov-west-1.amazonaws.com"),
+        ("backups", {"AWS_PROFILE": "ipv6"}, "s3.dualstack.us-west-2.amazonaws.com"),
+        (f"{'a' * 55}-s3alias", {}, "s3.us-west-2.amazonaws.com"),
+    ],
+)
+def test_requests_go_to_the_host_that_the_settings_select(
+    tmp_path, monkeypatch, name, given, host
+):
+    def intercept(_pool, _method, url, **_):
+        raise BackupError(url)
+
+    monkeypatch.setattr(urllib3.PoolManager, "urlopen", intercept)
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_: pytest.fail("a request was sent"))
+    (tmp_path / ".aws").mkdir()
+    (tmp_path / ".aws/config").write_text("[profile ipv6]\ns3 =\n  use_dualstack_endpoint = true")
+    environment = {"HOME": str(tmp_path), "AWS_REGION": "us-west-2", **KEYS, **given}
+    storage = urls.open_url(f"s3://{name}/etcd", environment, PLAIN_TERMS).storage
+    with pytest.raises(BackupError, match=re.escape(f"https://{name}.{host}/?")):
+        storage.list_objects("etcd")
+    with pytest.raises(BackupError, match=re.escape(f"https://{name}.{host}/etcd/a")):
+        storage.write("etcd/a", b"")

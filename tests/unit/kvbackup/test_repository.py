@@ -102,6 +102,7 @@ def test_listing_a_month_takes_a_few_requests_for_each_snapshot(store):
         add_snapshot(writer, day * DAY_S, day * 135 + 1)
         for revision in range(day * 135 + 2, day * 135 + 137):
             add_segment(writer, revision, revision)
+    store.gets = 0
     reader = Repository(store, *list_repositories(store, ""), KEY)
     assert len(reader.list_snapshots()) == 30
     (line,) = describe_ranges(reader, Retention(1000))

@@ -1,7 +1,7 @@
 """The repositories in the bucket, as actions read them."""
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -24,13 +24,14 @@ from kvbackup.errors import BackupError
 from kvbackup.progress import Meter
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
 from kvbackup.repository.latest import list_doubts
-from kvbackup.repository.ownership import find_repository, list_repositories
+from kvbackup.repository.order import rearrange
+from kvbackup.repository.ownership import find_repository, list_repositories, list_snapshots
 from kvbackup.repository.planning import Point, needs_changes
 from kvbackup.repository.ranges import describe_latest, describe_ranges
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.restoring import Restorer
 from kvbackup.repository.retention import Retention
-from kvbackup.storage.interface import Storage
+from kvbackup.storage.interface import Entry, Storage
 
 PROGRESS_S: Final = 10.0
 """Between two lines of progress. Each one is a call to the controller."""
@@ -103,6 +104,25 @@ class Past:
         if repository.folder != choose_folder(self._charm):
             return FOREIGN, UNKNOWN
         return load_settings(self._charm.config)[0].retention, read_present(self._charm)
+
+    def list_snapshots(self) -> list[Entry]:
+        """Return all snapshots in the bucket. Each repository has its latest first."""
+        if (storage := self._open_storage()) is None:
+            return []
+        entries = {one.name: one for one in list_snapshots(storage)}
+        names = list(entries)
+        for folder in filter(None, list_repositories(storage, "", nested=True)):
+            with suppress(BackupError):  # `describe` reports it
+                past = Past(self._charm, self._workload, self._say, folder)
+                repository = past.open_for_reading(needs_keys=False)
+                own = repository.list_snapshots(*self._read_context(repository))
+                names = rearrange(names, [one.name for one in own])
+        return [entries[name] for name in names]
+
+    def find_highest_revision(self, snapshot_id: str) -> int:
+        """Return the highest revision that the repository knows."""
+        repository = self.open_for_reading(snapshot_id, needs_keys=False)
+        return repository.find_highest_revision(FOREIGN)
 
     def describe(self) -> dict[str, str]:
         """Return the restorable ranges of this application, and those of all in the bucket."""

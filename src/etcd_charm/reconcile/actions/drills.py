@@ -30,7 +30,6 @@ from kvbackup.key_digests import KeyDigest, digest_keys
 from kvbackup.repository.catalogue import Restorable
 from kvbackup.repository.histories import name_history
 from kvbackup.repository.latest import demand_uploaded
-from kvbackup.repository.layout import read_second
 from kvbackup.repository.planning import Point, find_latest_revision
 from kvclient import KvClientError
 from kvclient.archive.times import format_time
@@ -135,7 +134,7 @@ def _choose_latest(context: ActionContext, juju: JujuFacts, past: Past) -> Resto
         raise BackupError("the bucket has no snapshot of this cluster: run the action snapshot")
     demand_uploaded(past.open_for_reading(), chosen, history, uploaded)
     taken_s = juju.record.snapshot.verified_s if juju.record.snapshot else 0
-    if not juju.settings.archive_age_s and 0 < read_second(chosen.base.snapshot_id) < taken_s:
+    if not juju.settings.archive_age_s and 0 < chosen.base.sequence < taken_s:
         raise BackupError(f"the bucket lacks the snapshot of {format_time(taken_s)}")
     return chosen
 

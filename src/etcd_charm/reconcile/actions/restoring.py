@@ -41,7 +41,8 @@ from etcd_charm.workload.engines.interface import (
     RestoreOptions,
     RestoreReport,
 )
-from kvbackup.repository.latest import describe_omitted
+from kvbackup.errors import BackupError
+from kvbackup.repository.latest import demand_current, describe_omitted
 from kvbackup.snapshot_files import COPY_WARNING
 from kvbackup.storage.encrypted import is_encrypted
 
@@ -77,7 +78,7 @@ def verify_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     wanted = juju.describe_wanted()
     if wanted is None:
         raise ActionRefused("the unit is not set up yet: wait until it is active")
-    with _find_source(context, event, params) as (source, warning):
+    with _find_source(context, event, params, verifies=True) as (source, warning):
         context.reconciler.adopt_options(juju)
         proof = context.workload.snapshots.verify_snapshot(wanted, juju.storage, source)
     add_warnings(event, warning, COPY_WARNING if proof.is_copy else "")
@@ -114,7 +115,8 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     # Only an etcd that cannot raise its revision serves the history from before a restore.
     compacts = not (params.allow_revision_rollback and juju.record.claim.engine == "etcd")
     with salvaged or _find_source(context, event, params, compacts=compacts) as (source, warning):
-        options = _read_restore_options(params, facts, order, source)
+        stored, unlisted = _find_stored_revision(context, event, params)
+        options = _read_restore_options(params, facts, order, source, stored)
         context.reconciler.adopt_options(juju)
         report = context.workload.snapshots.prepare_restore(wanted, juju.storage, options)
     changes = _describe_role_changes(context, facts, report)
@@ -134,7 +136,8 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     v2_left = V2_LEFT.format(report.v2_left) if report.v2_left else ""
     took_no_writes = facts.view and (facts.view.standby or facts.view.is_fenced)
     copy = COPY_WARNING if report.is_copy else ""
-    add_warnings(event, warning, copy, v2_left, TAKES_WRITES if took_no_writes else "", changes)
+    writes = TAKES_WRITES if took_no_writes else ""
+    add_warnings(event, warning, unlisted, copy, v2_left, writes, changes)
 
 
 def _describe_role_changes(context: ActionContext, facts: Facts, report: RestoreReport) -> str:
@@ -151,7 +154,7 @@ def _describe_role_changes(context: ActionContext, facts: Facts, report: Restore
 
 
 def _read_restore_options(
-    params: RestoreParams, facts: Facts, order: Restore, source: Path
+    params: RestoreParams, facts: Facts, order: Restore, source: Path, stored_revision: int
 ) -> RestoreOptions:
     if not source.is_file():
         raise ActionRefused(f"there is no file {source}")
@@ -162,7 +165,7 @@ def _read_restore_options(
         target=params.target,
         keeps_backup=not params.skip_backup,
         allows_rollback=params.allow_revision_rollback,
-        seen_revision=find_seen_revision(facts),
+        seen_revision=max(find_seen_revision(facts), stored_revision),
         access=Access(facts.settings.has_auth, facts.clients.users, facts.clients.users_gone),
     )
 
@@ -222,25 +225,51 @@ def _cancel_restore(
     event.set_results({"output": text})
 
 
+def _open_past(context: ActionContext, event: ops.ActionEvent, params: SourceParams) -> Past:
+    folder = params.repository.strip("/") or params.repository
+    return Past(context.charm, context.workload, event.log, folder)
+
+
+def _find_stored_revision(
+    context: ActionContext, event: ops.ActionEvent, params: RestoreParams
+) -> tuple[int, str]:
+    """Return the highest revision in the source's repository, and any warning.
+
+    A new application has no other record of what the clients of a lost one have seen.
+    """
+    has_changes = params.time or params.revision or params.repository
+    if params.salvage or not (has_changes or params.id):
+        return 0, ""
+    try:
+        return _open_past(context, event, params).find_highest_revision(params.id), ""
+    except BackupError as error:
+        if has_changes:
+            raise
+        return 0, f"the bucket may have higher revisions than the restored cluster: {error}"
+
+
 @contextmanager
 def _find_source(
-    context: ActionContext, event: ops.ActionEvent, params: SourceParams, *, compacts: bool = True
+    context: ActionContext,
+    event: ops.ActionEvent,
+    params: SourceParams,
+    *,
+    compacts: bool = True,
+    verifies: bool = False,
 ) -> Iterator[tuple[Path, str]]:
     """Give the snapshot that an action is about, and any warning; one from the bucket goes again."""
     file, snapshot_id = params.path, params.id
     if params.repository and (snapshot_id or file):
         raise ActionRefused("say only one of repository=, id= and path=")
-    past = Past(
-        context.charm,
-        context.workload,
-        event.log,
-        params.repository.strip("/") or params.repository,
-    )
+    past = _open_past(context, event, params)
     if params.time or params.revision or params.repository:
         if file is not None:
             raise ActionRefused("path= is one snapshot, without the changes that follow it")
         chosen = past.choose(params.point)
-        doubts = [] if params.time or params.revision else past.list_doubts(chosen)
+        is_latest = not (params.time or params.revision)
+        if verifies and is_latest:
+            demand_current(past.open_for_reading(), chosen)
+        doubts = past.list_doubts(chosen) if is_latest else []
         with past.fetch(chosen, params.point, compacts=compacts) as fetched:
             yield fetched.snapshot, "\n".join(filter(None, (*doubts, fetched.warning)))
         return

@@ -38,9 +38,8 @@ from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import (
     keep_archiver,
     look_at_bucket,
-    read_bucket,
 )
-from etcd_charm.reconcile.relations.branches import read_branch
+from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
 from etcd_charm.reconcile.relations.drills import read_drill
 from etcd_charm.workload.backups.snapshots import AUTOMATIC, describe_new_folder
 from etcd_charm.workload.engines.interface import (
@@ -50,8 +49,8 @@ from etcd_charm.workload.engines.interface import (
 from etcd_charm.workload.machine.host import ProgramFailed
 from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
 from kvbackup.errors import BackupError
+from kvbackup.repository.histories import name_history
 from kvbackup.repository.layout import Kind, format_place
-from kvbackup.repository.ownership import list_snapshots as list_stored
 from kvbackup.repository.repository import Repository
 
 logger = logging.getLogger(__name__)
@@ -125,12 +124,30 @@ def _save(
 ) -> tuple[SnapshotFile, str]:
     """Write a snapshot; return where in the cluster's history it is, too."""
     workload = context.workload
-    first = workload.api.read_revision([url])
-    written = workload.snapshots.save_snapshot(url, target, second)
     # During a rebuild no branch is recorded for what the survivor has.
     cluster_id = facts.view.cluster_id if facts.view and facts.record.rebuild is None else 0
-    branch = read_branch(context.charm)
-    return written, format_place(cluster_id, first, workload.api.read_revision([url]), branch)
+    stored = _find_unwatched_revision(context, facts, cluster_id)
+    first = workload.api.read_revision([url])
+    written = workload.snapshots.save_snapshot(url, target, second)
+    last = workload.api.read_revision([url])
+    if 0 < last < stored:  # the member has caught up, so the cluster has lost these revisions
+        begin_branch(context.charm)
+    return written, format_place(cluster_id, first, last, read_branch(context.charm))
+
+
+def _find_unwatched_revision(context: ActionContext, facts: Facts, cluster_id: int) -> int:
+    """Return the revision that the cluster must have, if no archiver checks that; otherwise 0."""
+    if (
+        facts.is_leader
+        and cluster_id
+        and not facts.settings.archive_age_s
+        and choose_source(facts)
+    ):
+        with suppress(NeedsOperator, BackupError):  # the upload reports it
+            if repository := Past(context.charm, context.workload).open():
+                history = name_history(cluster_id, read_branch(context.charm))
+                return repository.find_snapshot_revision(history)
+    return 0
 
 
 def _upload(
@@ -246,8 +263,7 @@ def list_snapshots(context: ActionContext, event: ops.ActionEvent) -> None:
     drill = read_drill(charm)
     past = {"restore-drill": describe_drill(drill, int(time.time()))} if drill else {}
     try:
-        bucket = read_bucket(charm.model)
-        stored = list_stored(context.workload.archive.open_store(bucket)) if bucket else []
+        stored = Past(charm, context.workload).list_snapshots()
         lines += [
             f"id={entry.name} {format_size(entry.size_bytes)} {entry.modified_at}"
             for entry in stored
