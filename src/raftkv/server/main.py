@@ -219,7 +219,7 @@ class _Daemon:
             for one in bound
         ]
         if self._config.workers_count:
-            self._start_workers(planes)
+            self._start_workers(planes, contexts)
         self._peers.use(contexts.peer_guard, contexts.members)
         self._contexts = contexts
         if opened.member_id not in member.driver.membership.members:
@@ -278,11 +278,11 @@ class _Daemon:
         serve = member.api.http.handle
         return Planes(origins.protect(serve, is_tls=False), origins.protect(serve, is_tls=True))
 
-    def _start_workers(self, planes: Planes) -> None:
+    def _start_workers(self, planes: Planes, contexts: Contexts) -> None:
         """Have other processes carry the client connections."""
         member = self._member
         bound = [one.bound for one in self._client_listeners()]
-        settings = make_settings(self._config, bound)
+        settings = make_settings(self._config, bound, contexts.client_files)
         self._workers = workers = Workers(
             self._loop,
             member.api.dispatcher,
@@ -330,7 +330,7 @@ class _Daemon:
             if group.guard is not _NO_GUARD:
                 group.use_guard(contexts.client_guard)
         if self._workers is not None:
-            self._workers.reload()
+            self._workers.reload(contexts.client_files)
 
     def _group(self, plane: Plane, guard: Guard, *, grpc: bool) -> Connections:
         member = self._member

@@ -5,7 +5,10 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import http.client
+import os
+import re
 import shutil
+import signal
 import socket
 import ssl
 import sys
@@ -21,7 +24,7 @@ from cryptography.x509.oid import NameOID
 from etcd_charm.workload.certificates import KeyPair, issue_leaf
 from kvclient import Client, ClientTLS, KvClientError
 from raftkv.replica.members.levels import LEVEL
-from tests.kit.authority import Authority
+from tests.kit.authority import DAY, HOUR, NOW, Authority
 from tests.kit.servers import Process, free_ports
 from tests.kit.waiting import wait_for
 
@@ -410,3 +413,35 @@ def is_written(client: Client) -> bool:
     except KvClientError:
         return False
     return True
+
+
+@pytest.mark.long
+def test_every_process_keeps_the_last_good_pair(server: Server) -> None:
+    server.process.stop()
+    server.process.arguments.append("--workers=1")
+    server.process.start()
+    wait_for(lambda: server.is_served(server.somebody), 20, "a worker serves")
+    server.servers.issue("m0", 0x1234)
+    wait_for(lambda: server.served_serial() == "1234", WAIT_S, "a renewal")
+    server.servers.issue("m0", begins=NOW - DAY, ends=NOW - HOUR)
+    wait_for(lambda: f"{server.cert} expired at" in server.log(), WAIT_S, "the warning")
+    assert server.served_serial() == "1234"
+    os.kill(server.process.workers()[0], signal.SIGKILL)
+    wait_for(lambda: server.is_served(server.somebody), 20, "another worker serves")
+    assert server.served_serial() == "1234"
+
+
+def test_a_refused_handshake_is_logged_once_with_its_reason(server: Server) -> None:
+    expired = server.clients.issue("late", begins=NOW - DAY, ends=NOW - HOUR)
+    for _ in range(5):
+        assert not server.is_served(expired)
+    port = int(server.process.peer_url.rpartition(":")[2])
+    socket.create_connection(("127.0.0.1", port)).close()
+    with socket.create_connection(("127.0.0.1", port)) as plain:
+        plain.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        wait_for(lambda: "http request" in server.log(), WAIT_S, "the peer port's line")
+    lines = re.findall(r"TLS handshake from 127.0.0.1:\d+ to (\S+) failed: (.*)", server.log())
+    assert lines == [
+        (server.process.client_url, "certificate verify failed: certificate has expired"),
+        (server.process.peer_url, "http request"),
+    ]

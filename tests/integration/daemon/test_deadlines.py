@@ -6,12 +6,15 @@ import base64
 import json
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.errors import TIMEOUT, Code
+from etcdwire.http import frames, grpc
+from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_client import ClientSession
 from etcdwire.protobuf import encode
 from kvclient import Unavailable
@@ -150,3 +153,26 @@ def test_the_same_over_http2(cluster: Cluster) -> None:
         session.send(stream_id, b"", end=True)
         lines = [json.loads(line)["result"] for line in stream.data.splitlines()]
     assert [(line["watch_id"], line["created"]) for line in lines] == [("1", True), ("2", True)]
+
+
+@pytest.mark.parametrize("workers", [pytest.param(0, marks=pytest.mark.long), 1])
+def test_a_deadline_resets_a_response_that_flow_control_holds(
+    tmp_path: Path, workers: int
+) -> None:
+    head = encode_headers((
+        (b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/etcdserverpb.KV/Range"),
+        (b":authority", b"x"), (b"content-type", b"application/grpc"), (b"grpc-timeout", b"2S"),
+    ))  # fmt: skip
+    body = grpc.frame(encode(m.RangeRequest(b"k", serializable=True)))
+    with (
+        Cluster("raftkv", tmp_path, flags=[f"--workers={workers}"]) as one,
+        one.client() as client,
+    ):
+        client.put(b"k", b"v" * 100_000)  # more than the initial window
+        port = int(one.endpoints[0].rpartition(":")[2])
+        with socket.create_connection(("127.0.0.1", port), timeout=20) as raw:
+            raw.sendall(frames.PREFACE + frames.build(frames.SETTINGS, 0, 0, b""))
+            raw.sendall(frames.build(frames.HEADERS, frames.END_HEADERS, 1, head))
+            raw.sendall(frames.build(frames.DATA, frames.END_STREAM, 1, body))
+            reset = frames.build(frames.RST_STREAM, 0, 1, frames.INTERNAL_ERROR.to_bytes(4, "big"))
+            assert b"v" * 1000 in read_until(raw, reset)

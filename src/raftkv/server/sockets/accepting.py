@@ -12,6 +12,7 @@ import asyncio
 import errno
 import logging
 import os
+import re
 import socket
 import ssl
 from collections.abc import Callable
@@ -26,6 +27,7 @@ from raftkv.server.sockets.connection import (
     address_of,
     note_refusal,
 )
+from raftkv.server.trust.contexts import HANDSHAKE_FAILURES
 
 TLS_TIMEOUT_S: Final = 10.0
 """A connection that says nothing is gone after this; so is one that does not end its handshake."""
@@ -37,6 +39,7 @@ NO_DESCRIPTORS_PAUSE_S: Final = 0.5
 TLS_HANDSHAKE: Final = b"\x16"
 """With this byte, the type of its first record, TLS begins (RFC 8446, 5.1); no HTTP does."""
 _LACKING: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
+_OPENSSL_DETAILS: Final = re.compile(r"^\[SSL.*?\] | \(_ssl\.c:\d+\)$")
 _LOG: Final = logging.getLogger("raftkv.connections")
 
 
@@ -144,6 +147,8 @@ class Handshakes:
         """When each one has to have said something; the oldest first."""
         self._handshakes: set[asyncio.Task[None]] = set()
         self._sweeper: asyncio.TimerHandle | None = None
+        self._warnings = Throttle()
+        self._unreported_count = 0
 
     def close(self) -> None:
         """Close those that sent nothing; handshakes continue."""
@@ -200,17 +205,50 @@ class Handshakes:
         task.add_done_callback(self._handshakes.discard)
 
     async def _shake_hands(self, speaking: socket.socket) -> None:
-        # What fails here is the caller's doing, and reported to it by an alert (see ``tls``).
-        with suppress(OSError):  # which ssl.SSLError and a connection's end are
+        with suppress(OSError):  # the caller is gone
             if self.context is None:
                 await self._loop.connect_accepted_socket(self._factory, speaking)
-                return
-            if self._plain_factory and not _begins_tls(speaking):
+            elif self._plain_factory and not _begins_tls(speaking):
                 await self._loop.connect_accepted_socket(self._plain_factory, speaking)
-                return
+            else:
+                await self._begin_tls(speaking)
+
+    async def _begin_tls(self, speaking: socket.socket) -> None:
+        """A caller that just hangs up, such as a port check, is not worth a line."""
+        caller = _describe_caller(speaking)
+        failures: list[str] = []
+        HANDSHAKE_FAILURES.set(failures)
+        try:
             await self._loop.connect_accepted_socket(
                 self._factory, speaking, ssl=self.context, ssl_handshake_timeout=TLS_TIMEOUT_S
             )
+        except (ssl.SSLError, ConnectionAbortedError) as error:  # the latter is the time limit
+            failures.append(str(error))
+        finally:
+            if failures:
+                self._report(caller, failures[0])
+
+    def _report(self, caller: str, reason: str) -> None:
+        if not self._warnings.admit(self._loop.time()):
+            self._unreported_count += 1
+            return
+        count, self._unreported_count = self._unreported_count, 0
+        more = f" ({count} more since the last report)" if count else ""
+        _LOG.warning(
+            "TLS handshake from %s to %s failed: %s%s",
+            caller,
+            self._name,
+            _OPENSSL_DETAILS.sub("", reason),
+            more,
+        )
+
+
+def _describe_caller(speaking: socket.socket) -> str:
+    with suppress(OSError):
+        if speaking.family != socket.AF_UNIX:
+            host, port, *_ = speaking.getpeername()
+            return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return "an unknown address"
 
 
 def _begins_tls(speaking: socket.socket) -> bool:

@@ -101,7 +101,7 @@ class Listener:
                 raise
         listening.listen(BACKLOG)
         plain = self._plain_factory if self.bound.plain_url else None
-        name = listening.getsockname()
+        name = str(self.bound.url)
         self._handshakes = shaking = Handshakes(loop, name, self._factory, context, plain)
         return Acceptor(loop, listening, shaking.take, shaking.drop_oldest, end)
 

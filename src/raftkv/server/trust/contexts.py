@@ -10,12 +10,14 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Iterable, Mapping
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, Final
 
 from etcdwire.data_classes import frozen
 from raftkv.server.settings.config import Config, TlsFiles, Url
 from raftkv.server.settings.flags import ConfigError
+from raftkv.server.trust.file_copies import read_files
 from raftkv.server.trust.guard import Guard
 from raftkv.server.trust.tls_files import (
     CLIENT_FLAGS,
@@ -38,6 +40,8 @@ CA alone, while others who ask on that port for ``/members`` may show a client c
 _TOLD_BY_ALERT: Final = frozenset(
     {"PEER_DID_NOT_RETURN_A_CERTIFICATE", "NO_SHARED_CIPHER", "UNSUPPORTED_PROTOCOL"}
 )
+HANDSHAKE_FAILURES: Final[ContextVar[list[str]]] = ContextVar("handshake_failures")
+"""Where a handshake notes why it sent an alert. Its task sees only that the client has hung up."""
 
 
 class _TellingObject(ssl.SSLObject):
@@ -72,6 +76,7 @@ class _TellingObject(ssl.SSLObject):
                     "the certificate has expired since the session began"
                 )
         if self._failure is not None:
+            HANDSHAKE_FAILURES.get([]).append(self._failure)
             raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "an alert is to be sent first")
 
 
@@ -91,6 +96,8 @@ class Contexts:
     dial: ssl.SSLContext | None
     client_guard: Guard
     peer_guard: Guard
+    client_files: Mapping[str, bytes]
+    """The contents of the client plane's files by path, for worker processes."""
 
 
 def load_contexts(config: Config) -> Contexts:
@@ -116,6 +123,7 @@ def load_contexts(config: Config) -> Contexts:
         dial=peer_client_context(files) if has_peer_tls else None,
         client_guard=guard_of(config.client_tls, "client"),
         peer_guard=guard_of(files, "peer"),
+        client_files=read_files(config.client_tls),
     )
 
 

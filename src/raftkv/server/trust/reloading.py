@@ -1,6 +1,6 @@
 """Certificate files are looked at while a process serves: what is new and fits is used at once.
 
-Files that cannot be used (a certificate was replaced, its key not yet; its time has not come) are
+Files that cannot be used (a certificate was replaced, its key not yet; it is not valid now) are
 reported once, and the former ones stay in use until they can.
 """
 
@@ -15,7 +15,7 @@ from typing import Final, Generic, TypeVar
 
 from raftkv.server.settings.config import TlsFiles
 from raftkv.server.settings.flags import ConfigError
-from raftkv.server.trust.tls_files import check_has_begun
+from raftkv.server.trust.tls_files import check_validity
 
 LOOK_EVERY_S: Final = 1.0
 T = TypeVar("T")
@@ -60,17 +60,19 @@ class Reloader(Generic[T]):
                 self._failed = seen
                 _LOG.warning("certificate files changed, the former ones stay in use: %s", error)
             return
+        if seen != self._look():  # they changed while they were read
+            return
         self._loaded = seen
         self._failed = None
         _LOG.info("certificate files were read again")
         use(made)
 
     def _check_new(self, seen: tuple[object, ...]) -> None:
-        """A peer that sees a certificate too early disconnects, and the former one still works."""
+        """A peer that sees an invalid certificate disconnects, and the former one still works."""
         now = dt.datetime.now(dt.timezone.utc)
         for path, before, after in zip(self._paths, self._loaded, seen, strict=True):
             if path in self._certificates and before != after:
-                check_has_begun(path, now)
+                check_validity(path, now)
 
     def _look(self) -> tuple[object, ...]:
         return tuple(map(_identity, self._paths))

@@ -114,19 +114,24 @@ def check_readable(flag: str, path: str) -> None:
         raise ConfigError(f"cannot use {flag} {path}: {error.strerror}") from None
 
 
-def check_has_begun(path: str, now: dt.datetime) -> None:
-    """Look whether clients would take this certificate already.
+def check_validity(path: str, now: dt.datetime) -> None:
+    """Look whether clients would take this certificate now.
 
     Raises:
-        ConfigError: its time has not come.
+        ConfigError: its time has not come, or is over.
     """
     # Only here: the library costs a process 12 MiB, and this is asked once a renewal.
     from cryptography import x509  # noqa: PLC0415
 
     try:
-        begins = x509.load_pem_x509_certificate(Path(path).read_bytes()).not_valid_before_utc
+        certificate = x509.load_pem_x509_certificate(Path(path).read_bytes())
     except (OSError, ValueError) as error:
         raise ConfigError(f"{path}: {error}") from None
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if ends < now:
+        raise ConfigError(
+            f"{path} expired at {ends:%Y-%m-%d %H:%M:%S} UTC: renew it, or check this machine's clock"
+        )
     if begins > now:
         raise ConfigError(f"{path} is not valid before {begins:%Y-%m-%d %H:%M:%S} UTC")
 

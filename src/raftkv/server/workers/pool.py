@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import pickle
 import signal
 import socket
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from etcdwire.data_classes import frozen
@@ -48,7 +49,9 @@ class Planes:
     secure: Plane
 
 
-def make_settings(config: Config, listeners: Sequence[Bound]) -> WorkerSettings:
+def make_settings(
+    config: Config, listeners: Sequence[Bound], tls_contents: Mapping[str, bytes]
+) -> WorkerSettings:
     """What workers have to know of a member."""
     return WorkerSettings(
         listeners=tuple(
@@ -60,6 +63,7 @@ def make_settings(config: Config, listeners: Sequence[Bound]) -> WorkerSettings:
         max_txn_ops=config.max_txn_ops,
         unary_methods=frozenset(UNARY_BY_PATH),
         log_level=config.log_level,
+        tls_contents=tls_contents,
     )
 
 
@@ -79,7 +83,7 @@ class Workers:
         self.dispatcher, self.metrics = dispatcher, metrics
         self.outbox = outbox
         self.planes = planes
-        self._settings = pickle.dumps(settings)
+        self.settings = settings
         self._all: list[_Worker] = []
         self._waiting: list[tuple[int, socket.socket]] = []
         self._warnings = Throttle()
@@ -101,7 +105,7 @@ class Workers:
         if not self.is_stopping:
             worker = _Worker(self)
             self._all.append(worker)
-            worker.start(self._settings)
+            worker.start()
 
     def hand_over(self, listener: int, accepted: socket.socket) -> None:
         """Give a new connection to the worker that has the fewest."""
@@ -133,10 +137,11 @@ class Workers:
             _LOG.warning("a worker process ended (%s): starting another one", reason)
             self.loop.call_later(RESTART_PAUSE_S, self._start_one)
 
-    def reload(self) -> None:
+    def reload(self, tls_contents: Mapping[str, bytes]) -> None:
         """Certificate files changed."""
+        self.settings = dataclasses.replace(self.settings, tls_contents=tls_contents)
         for worker in self._all:
-            worker.link.send(f.pack(f.RELOAD, 0, 0, 0, 0))
+            worker.send_settings(f.RELOAD)
 
     def drain(self) -> None:
         """Finish what is under way, take nothing new."""
@@ -178,17 +183,21 @@ class _Worker:
         """To compare workers by."""
         return len(self.connections), self._welcomed_count
 
-    def start(self, settings: bytes) -> None:
+    def start(self) -> None:
         """Start the process and tell it what to do."""
-        self._starting = self._pool.loop.create_task(self._start(settings))
+        self._starting = self._pool.loop.create_task(self._start())
 
-    async def _start(self, settings: bytes) -> None:
+    def send_settings(self, kind: int) -> None:
+        settings = pickle.dumps(self._pool.settings)
+        self.link.send(f.pack(kind, 0, 0, 0, len(settings)) + settings)
+
+    async def _start(self) -> None:
         loop = self._pool.loop
         ours, its = socket.socketpair()
         self._door.setblocking(False)
         self._its_door.setblocking(False)
         await loop.create_unix_connection(lambda: self.link, sock=ours)
-        self.link.send(f.pack(f.SETTINGS, 0, 0, 0, len(settings)) + settings)
+        self.send_settings(f.SETTINGS)
         try:  # in a thread: see ``disks.snapshots.writers``
             self._process = await loop.run_in_executor(None, _start_process, its, self._its_door)
         except OSError as error:

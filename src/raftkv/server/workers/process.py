@@ -33,6 +33,7 @@ from raftkv.server.sockets.connection import (
 )
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.trust.contexts import guard_of, server_context
+from raftkv.server.trust.file_copies import opening_copies
 from raftkv.server.trust.guard import Guard
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.link import Link
@@ -116,6 +117,7 @@ class _Worker:
             self._gathering = Gathering(self._link, self._settings)
             self._begin()
         elif kind == f.RELOAD:
+            self._settings = pickle.loads(body)  # noqa: S301 - our own member's
             self._reload()
         elif kind == f.DRAIN:
             for group in self._groups:
@@ -150,16 +152,16 @@ class _Worker:
         self._report_strain(time.monotonic(), 0)
 
     def _load(self) -> tuple[ssl.SSLContext | None, Guard]:
-        tls = self._settings.tls
-        context = server_context(tls, plane="client") if tls.cert_file else None
-        return context, guard_of(tls, "client")
+        with opening_copies(self._settings.tls, self._settings.tls_contents) as tls:
+            context = server_context(tls, plane="client") if tls.cert_file else None
+            return context, guard_of(tls, "client")
 
     def _reload(self) -> None:
         """The member uses certificate files that changed."""
         try:
             context, guard = self._load()
         except (ConfigError, OSError) as error:
-            _LOG.warning("certificate files changed again: %s", error)
+            _LOG.warning("cannot load the new certificate files yet: %s", error)
             self._loop.call_later(LOAD_INTERVAL_S, self._reload)
             return
         for shaking in self._handshakes:

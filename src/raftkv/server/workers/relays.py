@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from etcdwire.errors import TIMEOUT, Code
-from etcdwire.http import grpc, http2
+from etcdwire.http import frames, grpc, http2
 from etcdwire.http.grpc import RESPONSE_HEADERS, TRAILERS_OK
 from etcdwire.http.http2_head import Delivery, Head
 from etcdwire.limits import GRPC_OVERHEAD_BYTES
@@ -202,7 +202,11 @@ class RelayedCalls:
 
     def _on_deadline(self, stream_id: int) -> None:
         """As the member does with other calls: see ``http2_calls``."""
-        self.refuse(stream_id, TIMEOUT.code, TIMEOUT.message)
+        if self._session.streams[stream_id].pending is None:
+            self.refuse(stream_id, TIMEOUT.code, TIMEOUT.message)
+        else:  # the response has begun, and flow control holds back the rest
+            self._session.reset(stream_id, frames.INTERNAL_ERROR)
+            self._connection.touch()
 
     def _slot_of(self, head: Head) -> int:
         slot = self._slots.get(head)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from etcdwire.data_classes import frozen
 from raftkv.server.settings.client_policy import ClientPolicy
 from raftkv.server.settings.config import TlsFiles
@@ -20,3 +22,5 @@ class WorkerSettings:
     unary_methods: frozenset[bytes]
     """Paths of the gRPC methods whose requests are passed on whole."""
     log_level: str
+    tls_contents: Mapping[str, bytes]
+    """Of the files in ``tls``, as the member last accepted them."""

@@ -49,7 +49,7 @@ class SilentMember:
         stack.callback(self.loop.close)
         self.loop.run_until_complete(process._Worker(self.loop, its_door).connect(its_link))
         listeners = (("http://a:1", False, False), ("https://a:2", True, False))
-        settings = WorkerSettings(listeners, tls, ClientPolicy(), 1, 1, frozenset(), "info")
+        settings = WorkerSettings(listeners, tls, ClientPolicy(), 1, 1, frozenset(), "info", {})
         body = pickle.dumps(settings)
         link.sendall(f.pack(f.SETTINGS, 0, 0, 0, len(body)) + body)
         self.loop.turn()
