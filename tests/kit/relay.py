@@ -24,6 +24,8 @@ class Conditions:
 
     cut: set[tuple[str, str]] = field(default_factory=set)
     """Directions (from, to) in which nothing passes."""
+    bytes_per_s: int = 0
+    """All connections share this rate; 0 for no limit."""
     delay_s: float = 0.0
     """Each piece of bytes waits so long."""
     distances_s: dict[tuple[str, str], float] = field(default_factory=dict)
@@ -44,6 +46,7 @@ class Relays:
         self._names: dict[str, str] = {}
         """Member id in hex to name, as it is learnt."""
         self._processes: dict[int, str] = {}
+        self._free_at_s = 0.0
 
     def add(self, name: str, port: int, target_port: int) -> None:
         """Relay one member's peer port."""
@@ -136,6 +139,12 @@ class Relays:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, sender: str, to: str
     ) -> None:
         while data := await reader.read(CHUNK_BYTES):
+            if self.conditions.bytes_per_s:
+                now_s = self._loop.time()
+                self._free_at_s = (
+                    max(self._free_at_s, now_s) + len(data) / self.conditions.bytes_per_s
+                )
+                await asyncio.sleep(self._free_at_s - now_s)
             if self.conditions.delay_s:
                 await asyncio.sleep(self.conditions.delay_s)
             await self._hold(sender, to)

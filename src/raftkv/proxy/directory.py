@@ -41,3 +41,7 @@ class Directory:
         """This one did not answer."""
         if endpoint in self._endpoints:
             self._back_at[endpoint] = now_s + self._failure_wait_s
+
+    def put_last(self, endpoint: str) -> None:
+        """Prefer the others from now on: finding a silent endpoint again takes seconds."""
+        self._endpoints.sort(key=lambda one: one == endpoint)

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import logging
 import ssl
+import sys
+import termios
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, cast
@@ -11,11 +15,13 @@ from urllib.parse import urlsplit
 
 from etcdwire.http.frames import ConnectionProtocolError
 from etcdwire.http.http2_client import ClientSession, ClientStream
-from raftkv.dialling import dial
+from raftkv.dialling import dial, end_when_silent
+from raftkv.proxy.keepalive import CHECK_EVERY_S, Due, Keepalive, KeepalivePolicy
 
 DIAL_S: Final = 2.0
 UNSENT_BYTES_MAX: Final = 16 << 20
 """A call that sends more than the member takes is given up beyond this."""
+_LOG: Final = logging.getLogger("raftkv.grpc_proxy")
 Headers = tuple[tuple[bytes, bytes], ...]
 
 
@@ -50,6 +56,7 @@ class Link:
         endpoint: str,
         context: ssl.SSLContext | None,
         on_lost: Callable[[Link, bool], None],
+        policy: KeepalivePolicy,
     ) -> None:
         """``on_lost`` gets the link, and whether it ever was connected."""
         self.endpoint = endpoint
@@ -59,6 +66,8 @@ class Link:
         self._passages: dict[int, Passage] = {}
         self._waiting: list[Passage] = []
         self._on_lost = on_lost
+        self._keepalive = Keepalive(policy)
+        self._written_bytes = 0
         self._transport: asyncio.Transport | None = None
         parts = urlsplit(endpoint)
         self._authority = parts.netloc.encode()
@@ -91,10 +100,28 @@ class Link:
             transport.abort()
             return
         self._transport = transport
+        end_when_silent(transport)
+        self._loop.call_later(CHECK_EVERY_S, self._check_silence, transport)
         waiting, self._waiting = self._waiting, []
         for passage in waiting:
             self._begin(passage)
         self._flush()
+
+    def _check_silence(self, transport: asyncio.Transport) -> None:
+        if self.is_lost or transport.is_closing():
+            return
+        self._loop.call_later(CHECK_EVERY_S, self._check_silence, transport)
+        if not transport.is_reading():  # the client is slow, so no answer would be read
+            self._keepalive.note_life()
+        due = self._keepalive.check(
+            self._written_bytes, _count_unsent(transport), has_calls=bool(self._passages)
+        )
+        if due is Due.PING:
+            self._session.ping()
+            self._flush()
+        elif due is Due.CLOSE:
+            _LOG.warning("%s does not answer a ping: closing the connection", self.endpoint)
+            self.lose(was_connected=True)
 
     # --- calls ------------------------------------------------------------------------------
 
@@ -162,6 +189,7 @@ class Link:
     def received(self, data: bytes) -> None:
         """Bytes of the member."""
         session = self._session
+        self._keepalive.note_life()
         try:
             session.receive(data)
         except ConnectionProtocolError:
@@ -178,6 +206,7 @@ class Link:
         if self._transport is not None:
             output = self._session.take_output()
             if output:
+                self._written_bytes += len(output)
                 self._transport.write(output)
 
     def lose(self, *, was_connected: bool) -> None:
@@ -203,6 +232,12 @@ class Link:
         if self._transport is not None:
             self._transport.close()
         self._task.cancel()
+
+
+def _count_unsent(transport: asyncio.Transport) -> int:
+    """Return the bytes that the member's machine has yet to acknowledge."""
+    queued = fcntl.ioctl(transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
+    return transport.get_write_buffer_size() + int.from_bytes(queued, sys.byteorder)
 
 
 class _LinkProtocol(asyncio.Protocol):

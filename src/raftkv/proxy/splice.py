@@ -10,7 +10,7 @@ import logging
 from functools import partial
 from typing import Final, cast
 
-from raftkv.dialling import dial
+from raftkv.dialling import dial, end_when_silent
 from raftkv.proxy.directory import Directory
 
 DIAL_TIMEOUT_S: Final = 5.0
@@ -126,6 +126,7 @@ class Outgoing(Splice):
         if self._incoming.transport is None or self._incoming.transport.is_closing():
             transport.close()
         else:
+            end_when_silent(transport)
             self._incoming.join(self)
 
 

@@ -19,7 +19,7 @@ from etcdwire.http.http1 import (
     find_head_end,
     read_response_head,
 )
-from raftkv.dialling import dial
+from raftkv.dialling import dial, end_when_silent
 
 IDLE_PER_ENDPOINT: Final = 32
 """Connections kept for the next request; more are closed."""
@@ -213,6 +213,7 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop has its own classes
+        end_when_silent(transport)
 
     def data_received(self, data: bytes) -> None:
         """A piece of the answer; unexpected bytes end the connection."""

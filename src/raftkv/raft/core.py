@@ -96,6 +96,8 @@ class RaftCore:
 
     def tick(self) -> None:
         """One tick of the logical clock."""
+        if self.state.congested_ticks:
+            self.state.congested_ticks -= 1
         wanted = self.role.tick()
         if wanted is not None:
             self._become(wanted)
@@ -143,6 +145,21 @@ class RaftCore:
         left = min(turn, state.timeout_ticks - state.election_elapsed)
         state.election_elapsed = max(state.election_elapsed, state.settings.election_ticks)
         state.timeout_ticks = state.election_elapsed + left
+
+    def note_receiving(self, sender: MemberId) -> None:
+        """Take part of a long message as a sign of life. It confirms no read and no entry.
+
+        A follower answers at most once a tick, by acknowledging index 0: every release takes that.
+        """
+        state, role = self.state, self.role
+        if type(role) is Leader:
+            if sender in role.progress:
+                role.progress[sender].is_active = True
+                state.note_congestion()
+        elif sender == state.leader_id and state.election_elapsed:
+            state.election_elapsed = 0
+            state.note_congestion()
+            state.outputs.send(sender, AppendReply(Term(state.term), Index(0)))
 
     def forget_leader(self) -> None:
         """Neither lead nor follow a leader."""

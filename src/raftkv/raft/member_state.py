@@ -26,6 +26,7 @@ class MemberState:
 
     __slots__ = (
         "chance",
+        "congested_ticks",
         "election_elapsed",
         "far",
         "is_installing",
@@ -63,6 +64,8 @@ class MemberState:
         quorum was checked (leader)."""
         self.timeout_ticks = settings.election_ticks
         """Drawn for each election, in [election_ticks, 2 * election_ticks)."""
+        self.congested_ticks = 0
+        """For so many more ticks, answers count as delayed by a long message."""
         self.is_installing = False
         """A snapshot is being installed: nothing may be appended, committed or applied."""
 
@@ -80,6 +83,10 @@ class MemberState:
         """All other members in one fixed order."""
         own = self.member_id
         return [i for i in sorted((*self.voters, *self.learners)) if i != own]
+
+    def note_congestion(self) -> None:
+        """A long message is on its way between the leader and a follower."""
+        self.congested_ticks = self.settings.election_ticks
 
     def restart_timeout(self) -> None:
         """Begin a new election timeout of random length (paper 5.2: split votes resolve)."""

@@ -136,6 +136,13 @@ class Gone:
 
 
 @frozen
+class Receiving:
+    """Part of a long message has arrived from this peer. Its heartbeats wait behind that message."""
+
+    member_id: MemberId
+
+
+@frozen
 class PeerLevel:
     """A member reported its level when it connected; see ``levels``."""
 
@@ -175,6 +182,7 @@ Input = (
     | TransferLeadership
     | Unreachable
     | Gone
+    | Receiving
     | PeerLevel
     | PeerDistance
     | Scrubbed

@@ -57,6 +57,7 @@ from raftkv.replica.inputs import (
     Propose,
     ProposeMembership,
     Read,
+    Receiving,
     Scrubbed,
     SnapshotInstalled,
     SnapshotSent,
@@ -162,6 +163,7 @@ class Replica:
             TransferLeadership: self._take_transfer,
             Unreachable: self._take_unreachable,
             Gone: self._take_gone,
+            Receiving: self._take_receiving,
             PeerLevel: self._take_peer_level,
             PeerDistance: self._take_peer_distance,
             Scrubbed: self._take_scrubbed,
@@ -305,6 +307,8 @@ class Replica:
         self._proposals.expire(self._tick - self._settings.proposal_ticks)
         self._forwarding.tick()
         oldest_tick = self._tick - 2 * self._settings.election_ticks
+        if self._core.state.congested_ticks:  # questions then wait as long as writes do
+            oldest_tick = min(oldest_tick, self._tick - self._settings.proposal_ticks)
         expired = self._reads.expire(oldest_tick)
         if self._leases.rounds_count:
             expired = self._drop_rounds(expired)
@@ -361,6 +365,9 @@ class Replica:
 
     def _take_gone(self, gone: Gone) -> None:
         self._core.note_gone(gone.member_id)
+
+    def _take_receiving(self, receiving: Receiving) -> None:
+        self._core.note_receiving(receiving.member_id)
 
     def _take_peer_level(self, report: PeerLevel) -> None:
         self._levels[report.member_id] = report.level

@@ -54,9 +54,9 @@ class ReplicaViews:
         return self._core.role.name
 
     @property
-    def needs_others_word(self) -> bool:
-        """Whether this member leads, and nothing commits before another voter has answered."""
-        return type(self._core.role) is Leader and not self._core.state.is_only_voter
+    def is_only_voter(self) -> bool:
+        """Whether every commit has to wait for this member's disk."""
+        return self._core.state.is_only_voter
 
     @property
     def commit_index(self) -> Index:

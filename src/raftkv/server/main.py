@@ -312,6 +312,7 @@ class _Daemon:
         peer_plain = self._group(member.api.http.handle_peer_plane, _NO_GUARD, grpc=False)
         peers = PeerConnections(member.peers, lambda: Connection(peer_plain))
         self._peers = peers
+        member.peers.adopt = peers.adopt
         return {
             "client": lambda: Connection(client),
             "client_tls": lambda: Connection(client_tls),

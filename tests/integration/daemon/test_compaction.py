@@ -63,7 +63,7 @@ def test_a_compaction_delays_nobody(tmp_path: Path) -> None:
 
 
 def test_a_compaction_takes_short_steps() -> None:
-    """On a real disk, the longest lag is the slowest log sync, even without a compaction (ADR 10)."""
+    """A disk in memory leaves only the steps themselves to measure."""
     with (
         ram_disk(8) as folder,
         busy_leader(folder) as (leader, client, _),

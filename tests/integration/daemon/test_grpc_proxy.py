@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
@@ -13,6 +14,8 @@ import threading
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from itertools import islice
 from pathlib import Path
 
@@ -353,3 +356,29 @@ def test_mistakes_are_told(flag: str, text: str) -> None:
     )
     assert done.returncode == 1
     assert text in done.stderr
+
+
+def test_a_watch_and_a_lease_outlive_a_silent_member(cluster: Cluster, proxy: Proxy) -> None:
+    with Client([proxy.url], timeout_s=30) as client, ThreadPoolExecutor(1) as pool:
+        serving = client.status().member_id
+        with cluster.client() as direct:
+            name = next(one.name for one in direct.member_list() if one.member_id == serving)
+        other, _, silent = sorted(cluster.members, key=lambda one: one.name == name)
+        cluster.lead(other)
+        assert silent.process is not None
+        with (
+            KeptLease(client, 20) as lease,
+            closing(Watch(client, b"s/", b"s0", client.put(b"s/k", b"before"))) as watch,
+            cluster.client([other.client_url]) as direct,
+        ):
+            events = watch.events()
+            assert next(events).kv.value == b"before"
+            silent.process.send_signal(signal.SIGSTOP)
+            try:
+                direct.put(b"s/k", b"after")
+                assert pool.submit(next, events).result(30).kv.value == b"after"
+                assert client.lease_keep_alive(lease.lease_id) == 20
+                client.put(b"s/k", b"through the proxy", lease=lease.lease_id)
+            finally:
+                silent.process.send_signal(signal.SIGCONT)
+    assert f"{silent.client_url} does not answer a ping" in proxy.process.log.read_text()

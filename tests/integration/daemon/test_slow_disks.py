@@ -16,6 +16,7 @@ import pytest
 
 from kvclient import Client, KvClientError
 from tests.integration.daemon.test_faults import leader_of
+from tests.kit.disks import ram_disk
 from tests.kit.servers import Cluster, Process
 from tests.kit.waiting import assert_within, wait_for
 from tests.kit.writer import ContinuousWriter
@@ -162,3 +163,17 @@ def test_a_member_whose_sync_fails_ends_at_once_and_loses_nothing(tmp_path: Path
         cluster.wait_healthy()
         writer.stop()
         assert writer.lost(cluster.endpoints) == []
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_a_member_serves_while_its_sync_hangs(tmp_path: Path, role: str) -> None:
+    """The disk is in memory, so that it counts as fast until then."""
+    flags = ["--election-timeout=5000"]
+    with ram_disk(1) as folder, Cluster("raftkv", folder, size=3, flags=flags) as cluster:
+        member = cluster.members[(leader_of(cluster) + (role == "follower")) % 3]
+        with cluster.client([member.client_url]) as client:
+            client.put(b"k", b"before")
+            with syncs_with("delay_enter=60s", member, tmp_path / "strace.log"):
+                for number in range(5):
+                    client.put(b"k", b"%d" % number)
+                    assert client.get(b"k") == b"%d" % number

@@ -105,7 +105,7 @@ class Registers:
                 results.append(self._apply_lease(term, command))
                 chain = zlib.crc32(repr(sorted(self.lessor.leases)).encode(), chain)
                 continue
-            _, operation, key, value = _COMMAND.unpack(command)
+            _, operation, key, value = _COMMAND.unpack_from(command)
             results.append((operation, self.values.get(key, 0)))
             self.values[key] = value
             operations.append(operation)

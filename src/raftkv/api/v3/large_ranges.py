@@ -8,6 +8,7 @@ its messages, merged, are the answer of a Range.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import field
 from functools import partial
 from typing import Final
 
@@ -21,6 +22,7 @@ from raftkv.api.access import Authorizer, Caller, Level
 from raftkv.api.barrier import ReadBarrier, find_stale_refusal
 from raftkv.api.calls import BodyWriter, Call, LongCall, OutStream, StreamHandler
 from raftkv.api.headers import ResponseHeaders
+from raftkv.api.scan_queue import ScanQueue, Ticket
 from raftkv.api.scheduler import Scheduler
 from raftkv.api.turns import choose_pause_s
 from raftkv.auth import policy
@@ -31,6 +33,8 @@ from raftkv.store.txn import check_range
 
 STALLED_S: Final = 60.0
 """A client that takes nothing for so long loses its answer: the store keeps all that it is to show."""
+SLOW_S: Final = 0.25
+"""A range that has waited so long in all for its client goes on without a place in the queue."""
 
 
 class _Scan:
@@ -40,6 +44,23 @@ class _Scan:
         self._large = large
         self.client = client
         self.walk = walk(large.machine.kv, request)
+
+    def start(self, call: LongCall | OutStream, step: Callable[[], None]) -> None:
+        """Take the first step once the queue admits this range."""
+        ticket = Ticket(self, self.client, lambda: call.is_open, partial(self.schedule, step))
+        if self._large.queue.enter(ticket):
+            self.run(step)
+
+    def schedule(self, step: Callable[[], None]) -> None:
+        self._large.scheduler.turns.add(self.client, partial(self.run, step))
+
+    def run(self, step: Callable[[], None]) -> None:
+        """A step that fails must not keep its place for ever."""
+        try:
+            step()
+        except Exception:
+            self.close()
+            raise
 
     def measure(
         self,
@@ -56,7 +77,7 @@ class _Scan:
         elif self.walk.measure(limits.KEYS_PER_STEP, limits.BYTES_PER_STEP):
             then()
         else:
-            self._large.scheduler.turns.add(self.client, lambda: self.measure(call, fail, then))
+            self.schedule(lambda: self.measure(call, fail, then))
 
     def send(
         self,
@@ -77,6 +98,7 @@ class _Scan:
     def close(self) -> None:
         """Unpin the revision, and free the collected rows in steps."""
         self.walk.close()
+        self._large.queue.leave(self)
         self._forget()
 
     def _forget(self) -> None:
@@ -100,6 +122,7 @@ class _Sending:
     abort: Callable[[], None]
     pieces: Iterator[bytes]
     waited_s: float = 0.0
+    waited_in_all_s: float = 0.0
 
     def step(self) -> None:
         """Send one piece if the client takes it; the loop is free until the next."""
@@ -112,7 +135,10 @@ class _Sending:
         if sink.pending_bytes() > limits.PENDING_BYTES:
             pause_s = choose_pause_s(self.waited_s)
             self.waited_s += pause_s
-            self.large.scheduler.call_later(pause_s, self.step)
+            self.waited_in_all_s += pause_s
+            if self.waited_in_all_s > SLOW_S:
+                self.large.queue.leave(scan)
+            self.large.scheduler.call_later(pause_s, partial(scan.run, self.step))
             return
         self.waited_s = 0.0
         piece = next(self.pieces, None)
@@ -121,7 +147,7 @@ class _Sending:
             self.finish()
             return
         self.send(piece)
-        self.large.scheduler.turns.add(scan.client, self.step)
+        scan.schedule(self.step)
 
 
 @changeable
@@ -131,6 +157,7 @@ class LargeRanges:
     machine: Machine
     headers: ResponseHeaders
     scheduler: Scheduler
+    queue: ScanQueue = field(default_factory=ScanQueue)
 
     def respond(self, client: int, call: Call, request: RangeRequest) -> None:
         """Send the response to a Range as one chunked message."""
@@ -154,7 +181,7 @@ class LargeRanges:
 
             scan.send(writer, writer.send, finish, writer.abort)
 
-        scan.measure(waiting, waiting.fail, measured)
+        scan.start(waiting, partial(scan.measure, waiting, waiting.fail, measured))
 
 
 class TxnRanges:
@@ -169,17 +196,19 @@ class TxnRanges:
         join: Callable[[list[bytes]], bytes],
     ) -> None:
         """``join`` makes the response of their answers. The caller has checked their revisions."""
-        self._large = large
         self._call = LongCall(call)
         self._join = join
         self._all = [_Scan(large, client, request) for request in requests]
         self._answers: list[bytes] = []
         self._work = _read_whole(self._all, self._answers)
 
+    def start(self) -> None:
+        self._all[0].start(self._call, self.step)
+
     def step(self) -> None:
         first = self._all[0]
         if self._call.is_open and not first.is_lost and next(self._work, False):
-            self._large.scheduler.turns.add(first.client, self.step)
+            first.schedule(self.step)
             return
         for scan in self._all:
             scan.close()
@@ -277,4 +306,5 @@ class RangeStream(StreamHandler):
             stream.finish()
 
         abort = partial(stream.finish, TIMEOUT)
-        scan.measure(stream, stream.finish, lambda: scan.send(stream, send, finish, abort))
+        then = partial(scan.send, stream, send, finish, abort)
+        scan.start(stream, partial(scan.measure, stream, stream.finish, then))

@@ -146,7 +146,7 @@ class RangeReader:
             return
         join = partial(_join_txn, self.headers.encode(reads.revision), reads)
         if self._count_keys(reads.ranges) > limits.LARGE_KEYS:
-            TxnRanges(self.large, client, call, reads.ranges, join).step()
+            TxnRanges(self.large, client, call, reads.ranges, join).start()
         else:
             call.ok(join([answer_range(kv, one) for one in reads.ranges]))
 

@@ -39,11 +39,6 @@ class Inflights:
         while queue and queue[0][0] <= index:
             self._bytes -= queue.popleft()[1]
 
-    def free_first(self) -> None:
-        """Let one message through although the window is full (the follower lives)."""
-        if self._queue:
-            self._bytes -= self._queue.popleft()[1]
-
     def clear(self) -> None:
         """Forget all: the follower is probed again."""
         self._queue.clear()

@@ -201,6 +201,9 @@ class Leader:
         self, sender: MemberId, progress: Progress, message: AppendReply
     ) -> None:
         match = message.match
+        if not match and progress.next > 1:  # see ``RaftCore.note_receiving``
+            self._state.note_congestion()
+            return
         if match > self._state.log.last:
             # It has committed what this leader lacks, and no checksum tells before this log is as long.
             # If it has followed this leader before, this machine was set back. Else the majority has
@@ -236,12 +239,9 @@ class Leader:
         self, sender: MemberId, progress: Progress, message: HeartbeatReply
     ) -> None:
         progress.has_answered = True
-        progress.is_probe_sent = False
+        # An append may have been lost, or may just be slow. An empty one shows which, at no cost.
         if progress.state is ProgressState.REPLICATE:
-            if progress.inflights.is_full:
-                progress.inflights.free_first()
             if progress.match < self._state.log.last:
-                # An append may have been lost: an empty one at the end shows it.
                 self._send_append(sender, progress, may_be_empty=True)
         elif progress.state is ProgressState.PROBE:
             self._send_append(sender, progress, may_be_empty=True)
@@ -361,7 +361,7 @@ class Leader:
         """
         state = self._state
         log = state.log
-        is_waiting = progress.is_probe_sent or progress.reading_after >= 0
+        is_waiting = (progress.is_probe_sent and not may_be_empty) or progress.reading_after >= 0
         if progress.state is ProgressState.SNAPSHOT or is_waiting:
             return None
         prev_index = progress.next - 1

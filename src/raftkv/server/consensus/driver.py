@@ -315,7 +315,7 @@ class Driver(Consensus):
         The order is decided, not chance:
 
         1. What followers have to write leaves first: they sync while this member does.
-        2. This member's own write begins; a small one is synced here.
+        2. This member's own write begins; the only voter syncs a small one here.
         3. Clients have their answers before peers get messages that no client waits for.
         4. Reads, refusals and events follow: they rest on what has been applied in this step.
         5. The log is cut after all writes, which may begin where it is cut.
@@ -387,6 +387,9 @@ class Driver(Consensus):
         self._store.log.trim(index, self.status.log_start_term, needed_after, keep_bytes)
 
     def _persist_inline(self, writes: Sequence[Persist], follow: list[Input]) -> bool:
+        """Other voters can commit while this disk stalls, if the loop stays free (ADR 10)."""
+        if not self.status.is_only_voter:
+            return False
         log = self._store.log
         try:
             done = log.write_inline(writes)
@@ -395,9 +398,7 @@ class Driver(Consensus):
             return True
         if done:
             self._last_persisted = log.persisted
-            # Nothing follows from a leader's own sync alone: the next turn is early enough.
-            waits = self.status.needs_others_word
-            (self._inputs if waits else follow).append(Persisted(self._last_persisted))
+            follow.append(Persisted(self._last_persisted))
         return done
 
     def _note_level(self) -> None:

@@ -111,7 +111,7 @@ INLINE_BYTES_MAX: Final = 8 << 10
 class LogThread(_Worker):
     """Group commit: write all that is queued, sync once, report the last sequence.
 
-    A small write that finds the thread idle and the disk fast is synced by the caller instead: for
+    The only voter syncs a small write itself if the thread is idle and the disk is fast: for
     one client at a time the two hand-overs between threads cost more than the sync (ADR 10).
     """
 

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from etcdwire.release import FULL_VERSION
 from raftkv.backend.pages import FORM
+from raftkv.dialling import end_when_silent
 from raftkv.replica.codecs.peer_messages import FrameReader, PeerProtocolError
 from raftkv.replica.members.levels import LEVEL
 from raftkv.server.peers.introductions import (
@@ -21,7 +22,7 @@ from raftkv.server.peers.introductions import (
     read_level,
     read_urls,
 )
-from raftkv.server.peers.links import Incoming, PeerHost, describe_level
+from raftkv.server.peers.links import Incoming, PeerHost, WayBack, describe_level
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 from raftkv.server.trust.guard import Guard, certificate_names
 from raftkv.values import MemberId
@@ -57,6 +58,13 @@ class PeerConnections:
         for connection in list(self.open):
             connection.close_if_refused()
 
+    def adopt(self, transport: asyncio.Transport, sender: MemberId) -> asyncio.Protocol:
+        """See ``links.Adopt``."""
+        connection = PeerConnection(self)
+        connection.connection_made(transport)
+        connection.begin_way_back(sender)
+        return connection
+
     def is_member_context(self, tls: ssl.SSLObject | None) -> bool:
         """Whether this caller was verified as a member, by the peer CA alone."""
         return tls is None or any(tls.context is context for context in self._members)
@@ -88,6 +96,18 @@ class PeerConnection(asyncio.Protocol):
         self._group.open.add(self)
         self.close_if_refused(is_new=True)
 
+    def begin_way_back(self, sender: MemberId) -> None:
+        """Read the messages of a member that we have dialled. Its certificate must be as good as a caller's."""
+        self._deadline.cancel()
+        self._sender = sender
+        if problem := self._host.find_removal(sender) or self._check_certificate():
+            _LOG.warning("refused the messages of peer %x: %s", sender, problem)
+            self._is_refused = True
+            self._close()
+        elif not self._is_refused:
+            self._reader = FrameReader()
+            self._host.incoming_opened(sender, (), self._close, None)
+
     def close_if_refused(self, *, is_new: bool = False) -> None:
         """Drop a caller whose certificate is not (or no longer) good enough."""
         transport = self._transport
@@ -102,8 +122,8 @@ class PeerConnection(asyncio.Protocol):
         if not reason:
             return
         _LOG.warning("rejected a peer connection: %s", reason)
+        self._is_refused = True
         if is_new and self._group.is_member_context(tls):  # else it would blame the network
-            self._is_refused = True
             transport.write(json.dumps({"error": reason}).encode() + b"\n")
             transport.close()
         else:
@@ -132,9 +152,8 @@ class PeerConnection(asyncio.Protocol):
                 _LOG.warning("closing connection of peer %x: %s", self._sender, error)
                 self._close()
                 return
-            if messages:
-                self._host.metrics.peer(self._sender).received_bytes += len(data)
-                self._host.receive_messages(self._sender, messages)
+            self._host.metrics.peer(self._sender).received_bytes += len(data)
+            self._host.receive_messages(self._sender, messages)
         elif self._plain is not None:
             self._plain.data_received(data)
         elif self._incoming is not None:
@@ -200,9 +219,13 @@ class PeerConnection(asyncio.Protocol):
             self._close()
             return
         self._buffer = b""
+        assert self._transport is not None
+        end_when_silent(self._transport)
         if self._incoming is None:
             self._reader = FrameReader()
-            self._host.incoming_opened(self._sender, read_urls(introduction), self._close)
+            way_back = WayBack(self._transport, read_level(introduction), self._close)
+            offered = way_back if introduction.get("way_back") else None
+            self._host.incoming_opened(self._sender, read_urls(introduction), self._close, offered)
         if rest:
             self.data_received(rest)
 

@@ -10,7 +10,8 @@ and the acceptor answers one JSON line, ``{"ok": true, "level": 2, "pages": ...}
 messages also names its own ``urls``: the acceptor may have missed that it joined or moved. The
 level is what a member understands (``replica.members.levels``); the first version does not tell one. Who
 understands less than the cluster agreed on is refused. Frames of
-``peer_codec`` follow, one way. Anything else on this port is plain HTTP (``/members``).
+``peer_codec`` follow, and come back only to a caller that says ``way_back``.
+Anything else on this port is plain HTTP (``/members``).
 """
 
 from __future__ import annotations

@@ -1,17 +1,16 @@
 """The peer plane: one outgoing connection per member for messages, more for snapshots.
 
-Each begins as ``introductions`` describes.
+Each begins as ``introductions`` describes. A voter that cannot be dialled gets its messages over its own
+connection instead, which is called the way back.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import json
 import logging
 import re
-import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -19,10 +18,11 @@ from functools import partial
 from typing import Any, Final, Protocol, cast
 from urllib.parse import urlsplit
 
+from etcdwire.data_classes import frozen
 from etcdwire.own_services.samples import UNACKNOWLEDGED_MS
 from raftkv.api.measures.counters import Metrics
 from raftkv.backend.pages import FORM
-from raftkv.dialling import dial
+from raftkv.dialling import dial, end_when_silent
 from raftkv.raft.messages import Append, Commit, Heartbeat, Message
 from raftkv.replica.codecs.peer_messages import encode_frame
 from raftkv.replica.members.levels import LEVEL
@@ -46,6 +46,17 @@ UNSENT_BYTES_MAX: Final = 64 << 20
 _LOG: Final = logging.getLogger("raftkv.peers")
 Close = Callable[[], None]
 """Ends an accepted connection."""
+Adopt = Callable[[asyncio.Transport, MemberId], asyncio.Protocol]
+"""Makes the reader of a member's messages on a connection that we have dialled."""
+
+
+@frozen
+class WayBack:
+    """An accepted connection whose caller also reads messages from it."""
+
+    transport: asyncio.Transport
+    level: int
+    close: Close
 
 
 class MemberIds(Protocol):
@@ -70,7 +81,7 @@ class PeerHost(MemberIds, Protocol):
         """Whether one of these names is a member's name."""
 
     def receive_messages(self, sender: MemberId, messages: list[Message]) -> None:
-        """Messages of a peer whose identity was checked."""
+        """Messages of a peer whose identity was checked; none if only part of one has arrived."""
 
     @property
     def membership(self) -> Membership:
@@ -85,7 +96,9 @@ class PeerHost(MemberIds, Protocol):
     def peer_refuses(self, member_id: MemberId) -> None:
         """The connection to this peer broke, and its address refuses connections."""
 
-    def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...], close: Close) -> None:
+    def incoming_opened(
+        self, member_id: MemberId, urls: tuple[str, ...], close: Close, way_back: WayBack | None
+    ) -> None:
         """A peer connected for its messages; ``urls`` is where it says that it can be reached."""
 
     def incoming_closed(self, member_id: MemberId, close: Close) -> None:
@@ -133,13 +146,6 @@ def hello(kind: str, host: MemberIds, to: MemberId, more: dict[str, Any] | None 
     return MAGIC + json.dumps(line).encode() + b"\n"
 
 
-def limit_unacknowledged(transport: asyncio.BaseTransport) -> None:
-    """Apply ``UNACKNOWLEDGED_MS``, where the system can."""
-    with contextlib.suppress(AttributeError, OSError):  # not Linux; or closed already
-        raw = transport.get_extra_info("socket")
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
-
-
 class PeerLink(asyncio.Protocol):
     """The outgoing connection to one member; reconnects by itself until closed."""
 
@@ -150,7 +156,14 @@ class PeerLink(asyncio.Protocol):
         urls: tuple[str, ...],
         context: ssl.SSLContext | None,
         loop: asyncio.AbstractEventLoop,
+        adopt: Adopt | None = None,
     ) -> None:
+        self._adopt = adopt
+        self._reader: asyncio.Protocol | None = None
+        """Of the peer's messages, if it uses this connection as its way back."""
+        self._offered: WayBack | None = None
+        self._way_back: WayBack | None = None
+        """The offered one, while it is in use."""
         self._host = host
         self._member_id = member_id
         self.urls = urls
@@ -211,7 +224,37 @@ class PeerLink(asyncio.Protocol):
             if self._is_broken and is_refusal(error):
                 self._host.peer_refuses(self._member_id)
             self._is_broken = False
+            if not isinstance(error, ssl.SSLError):
+                self._take_way_back()
             self._retry()
+
+    def offer(self, way_back: WayBack) -> None:
+        """The peer has connected. Its former connection is probably dead."""
+        if self._offered is not None:
+            self.end_offer(self._offered.close)
+        self._offered = way_back
+
+    def end_offer(self, close: Close) -> None:
+        """One of the peer's connections has ended."""
+        if self._offered is not None and self._offered.close == close:
+            was_used, self._offered, self._way_back = self._way_back, None, None
+            if was_used:
+                self._host.peer_lost(self._member_id)
+
+    def _take_way_back(self) -> None:
+        """Not to a learner: one that could never be sent a snapshot should not earn a vote."""
+        offered = self._offered
+        if offered and not self._way_back and self._member_id in self._host.membership.voters:
+            self._way_back, self.level = offered, offered.level
+            _LOG.warning(
+                "sending to peer %x over its own connection: open its peer port", self._member_id
+            )
+            self._host.peer_level(self._member_id, self.level)
+
+    @property
+    def _reads_messages(self) -> bool:
+        """With peer TLS, messages count only from a connection that has it."""
+        return self._adopt is not None and (self._context is None or self.url.startswith("https:"))
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -252,11 +295,11 @@ class PeerLink(asyncio.Protocol):
         self._transport = transport
         self._is_accepted = False
         self._answer = b""
-        limit_unacknowledged(transport)
+        end_when_silent(transport, UNACKNOWLEDGED_MS)
         # The way may have broken behind the handshake: TCP would wait for a quarter of an hour.
         self._timer = self._loop.call_later(CONNECT_TIMEOUT_S, self._give_up)
         self._named = self._list_own_urls()
-        more = {"urls": self._named} if self._named else None
+        more = {"urls": self._named, "way_back": self._reads_messages}
         transport.write(hello("messages", self._host, self._member_id, more))
 
     def _list_own_urls(self) -> tuple[str, ...]:
@@ -281,16 +324,23 @@ class PeerLink(asyncio.Protocol):
         """The peer did not answer our introduction."""
         self._timer = None
         self._say(f"peer {self._member_id:x} does not answer")
+        self._take_way_back()
         if self._transport is not None:
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        """The answer to our introduction; nothing else comes this way."""
-        self._answer += data
-        if b"\n" not in self._answer or len(self._answer) > HELLO_BYTES_MAX:
-            return
+        """The answer to our introduction, and messages if the peer cannot dial us."""
+        if not self._is_accepted:
+            self._answer += data
+            line, newline, data = self._answer.partition(b"\n")
+            if newline and len(line) <= HELLO_BYTES_MAX:
+                self._take_answer(read_json(line))
+        if data and self._is_accepted and self._reads_messages and self._adopt and self._transport:
+            self._reader = self._reader or self._adopt(self._transport, self._member_id)
+            self._reader.data_received(data)
+
+    def _take_answer(self, answer: dict[str, Any]) -> None:
         self._stop_timer()
-        answer = read_json(self._answer)
         level = read_level(answer)
         if answer.get("ok") and level < self._host.membership.level:
             answer = {"error": describe_level(level, self._host)}
@@ -300,6 +350,7 @@ class PeerLink(asyncio.Protocol):
             self.takes_pages = answer.get("pages") == FORM
             self.takes_history_notes = bool(answer.get("history_notes"))
             self._is_accepted = True
+            self._way_back = None
             self._is_broken = False
             self._delay_s = RECONNECT_FIRST_S
             self._said = ""
@@ -320,6 +371,9 @@ class PeerLink(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Tell the replica, and try again."""
         was_accepted = self._is_accepted
+        reader, self._reader = self._reader, None
+        if reader is not None:
+            reader.connection_lost(exc)
         if self._transport is not None and self._timer is not None:  # an answer was due
             # In TLS 1.3 a caller hears only after its handshake that its certificate is refused.
             reason = exc if isinstance(exc, ssl.SSLError) else "it gave no answer"
@@ -349,7 +403,7 @@ class PeerLink(asyncio.Protocol):
         Returns:
             the frame, if there is one now.
         """
-        if not self._is_accepted:
+        if not self._is_accepted and self._way_back is None:
             self._metrics.send_failures += 1
             return frame
         if type(message) is Append:
@@ -394,8 +448,12 @@ class PeerLink(asyncio.Protocol):
         gathered = self._gathered
         if not gathered:
             return
-        transport = self._transport
-        if transport is not None and transport.get_write_buffer_size() < UNSENT_BYTES_MAX:
+        transport = self._transport if self._way_back is None else self._way_back.transport
+        if (
+            transport
+            and not transport.is_closing()
+            and transport.get_write_buffer_size() < UNSENT_BYTES_MAX
+        ):
             data = gathered[0] if len(gathered) == 1 else b"".join(gathered)
             self._metrics.sent_bytes += len(data)
             transport.write(data)

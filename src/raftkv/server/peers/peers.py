@@ -24,13 +24,21 @@ from raftkv.raft.messages import (
     ReadIndex,
     TransferRequest,
 )
-from raftkv.replica.inputs import Gone, Input, PeerDistance, PeerLevel, PeerMessage, Unreachable
+from raftkv.replica.inputs import (
+    Gone,
+    Input,
+    PeerDistance,
+    PeerLevel,
+    PeerMessage,
+    Receiving,
+    Unreachable,
+)
 from raftkv.replica.members.levels import LEADER_TIMES
 from raftkv.replica.views import ReplicaViews
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.peers.cluster_clock import ClusterClock
 from raftkv.server.peers.kept_log import KeptLog
-from raftkv.server.peers.links import Close, Incoming, PeerLink, send_all
+from raftkv.server.peers.links import Adopt, Close, Incoming, PeerLink, WayBack, send_all
 from raftkv.server.peers.snapshot_traffic import SnapshotTraffic
 from raftkv.server.peers.url_file import PeerUrlsFile, add_urls
 from raftkv.server.settings.config import Config
@@ -102,6 +110,7 @@ class Peers:
         self.peer_context = context
         self.feed = owner.feed
         self.url_file = url_file
+        self.adopt: Adopt | None = None
         self._is_closed = False
         self._owner = owner
         self._replica = replica
@@ -171,7 +180,7 @@ class Peers:
                 link_now.follow_own_urls()
             elif urls:
                 self._links[member_id] = PeerLink(
-                    self, member_id, urls, self.peer_context, owner.loop
+                    self, member_id, urls, self.peer_context, owner.loop, self.adopt
                 )
 
     def use_context(self, context: ssl.SSLContext | None) -> None:
@@ -293,7 +302,7 @@ class Peers:
 
     def receive_messages(self, sender: MemberId, messages: list[Message]) -> None:
         """Note what the messages say about the peer, and pass them on."""
-        received: list[Input] = []
+        received: list[Input] = [] if messages else [Receiving(sender)]
         for message in messages:
             if type(message) is HeartbeatReply:
                 self._note_round_trip(sender, message.round_id)
@@ -354,7 +363,9 @@ class Peers:
         if not self._incoming[member_id]:
             self.feed(Gone(member_id))
 
-    def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...], close: Close) -> None:
+    def incoming_opened(
+        self, member_id: MemberId, urls: tuple[str, ...], close: Close, way_back: WayBack | None
+    ) -> None:
         """A peer connected for its messages. Its answers were dropped while it had no connection."""
         self.metrics.peer(member_id).forget_unanswered()
         self._incoming[member_id].append(close)
@@ -365,11 +376,15 @@ class Peers:
             self.follow_membership()
         link = self._links.get(member_id)
         if link is not None:
+            if way_back is not None:
+                link.offer(way_back)
             link.connect_now()
 
     def incoming_closed(self, member_id: MemberId, close: Close) -> None:
         """Such a connection ended."""
         self._incoming[member_id].remove(close)
+        if member_id in self._links:
+            self._links[member_id].end_offer(close)
 
     def removed_by(self, member_id: MemberId) -> None:
         """A peer answered that this member was removed."""

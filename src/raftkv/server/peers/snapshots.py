@@ -20,12 +20,11 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from etcdwire.data_classes import changeable
-from kvclient.connections.endpoints import probe_when_silent
 from raftkv.backend import limits, schema
 from raftkv.backend.environment import Environment
 from raftkv.backend.errors import StorageError
 from raftkv.backend.schema import Table
-from raftkv.dialling import dial
+from raftkv.dialling import dial, end_when_silent
 from raftkv.log.segment import sync_directory
 from raftkv.server.disks.snapshots.leftovers import INCOMING_PREFIX
 from raftkv.server.peers.links import MemberIds, hello
@@ -35,10 +34,6 @@ from raftkv.values import ClusterId, Index, MemberId, Term
 
 INSTALL_TIMEOUT_S: Final = 3600.0
 CONNECT_TIMEOUT_S: Final = 5.0
-PROBE_EVERY_S: Final = 5
-PROBES_MAX: Final = 4
-"""Nothing travels while a member installs its snapshot. Without probes, one whose machine went down
-meanwhile would be waited for, and get no entries, until ``INSTALL_TIMEOUT_S`` is over."""
 PIECE_BYTES: Final = 256 << 10
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 
@@ -88,8 +83,7 @@ async def send_snapshot(
     )
     front = {"index": spool.index, "term": spool.term, "leader_term": leader_term}
     try:
-        with suppress(AttributeError, OSError):  # closed already
-            probe_when_silent(writer.get_extra_info("socket"), PROBE_EVERY_S, PROBES_MAX)
+        end_when_silent(writer.transport)  # the member gets no entries until this ends
         named = {**front, "id": spool.snapshot_id, "size": spool.size_bytes}
         await _write(writer, hello("snapshot", host, to, {"snapshot": named}))
         answer = json.loads(await asyncio.wait_for(reader.readline(), CONNECT_TIMEOUT_S))
@@ -107,7 +101,7 @@ async def send_snapshot(
             raise ConnectionResetError("the member hung up before it had installed it")
         return bool(json.loads(answer).get("installed"))
     finally:
-        writer.close()
+        writer.transport.abort()
 
 
 async def _send_file(writer: asyncio.StreamWriter, spool: Spool, offset: int, pace: Pace) -> None:

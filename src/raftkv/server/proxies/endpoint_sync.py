@@ -14,6 +14,7 @@ from etcdwire.http.http2_client import ClientStream
 from etcdwire.protobuf import decode, encode
 from raftkv.proxy.directory import Directory
 from raftkv.proxy.grpc_link import Headers, Link
+from raftkv.proxy.keepalive import KeepalivePolicy
 
 MEMBER_LIST: Final = b"/etcdserverpb.Cluster/MemberList"
 _LOG: Final = logging.getLogger("raftkv.grpc_proxy")
@@ -42,15 +43,16 @@ class EndpointSync:
         """Ask now, and again after each interval."""
         self._loop.call_later(self._every_s, self.start)
         if self._question is not None:
-            self._question.link.close()  # it was not answered in time
+            self._question.link.lose(was_connected=True)  # unless it was answered in time
         candidates = self._directory.candidates(self._loop.time()) or self._directory.endpoints
-        link = Link(self._loop, candidates[0], self._context(), self._lost)
+        link = Link(self._loop, candidates[0], self._context(), self._lost, KeepalivePolicy())
         self._question = question = _Question(link, self._take)
         link.start(question)
 
     def _lost(self, link: Link, was_connected: bool) -> None:  # noqa: FBT001 - see Link
         del was_connected
         self._directory.note_failure(link.endpoint, self._loop.time())
+        self._directory.put_last(link.endpoint)
 
     def _take(self, members: list[m.Member]) -> None:
         urls = [url for member in members for url in member.clientURLs]

@@ -448,11 +448,14 @@ class ProxiedCalls:
         candidates = proxy.directory.candidates(loop.time()) or proxy.directory.endpoints
         if not candidates:
             return None
-        return Link(loop, candidates[0], proxy.contexts.calls, self._note_loss)
+        return Link(
+            loop, candidates[0], proxy.contexts.calls, self._note_loss, proxy.options.keepalive
+        )
 
     def _note_loss(self, link: Link, was_connected: bool) -> None:  # noqa: FBT001 - see Link
         del was_connected
         self._proxy.directory.note_failure(link.endpoint, self._connection.loop.time())
+        self._proxy.directory.put_last(link.endpoint)
         if self._link is link:
             self._link = None
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
+from raftkv.proxy.keepalive import KeepalivePolicy
 from raftkv.server.proxies.command_line import put_command_first
 from raftkv.server.settings.client_policy import ClientPolicy
 from raftkv.server.settings.config import TlsFiles, Url, ciphers_of, parse_url
@@ -22,12 +23,9 @@ REFUSED: Final = {
     "experimental-leasing-prefix": "nothing is kept here, so nothing can be stale",
 }
 WITHOUT_EFFECT: Final = {
-    "dial-keepalive-time": "a member that is gone is left when a call needs it",
-    "dial-keepalive-timeout": "a member that is gone is left when a call needs it",
     "enable-pprof": "there is no Go runtime to profile",
     "experimental-enable-grpc-logging": "use --debug",
     "experimental-serializable-ordering": "each client stays with one member while that answers",
-    "permit-without-stream": "clients may ping as often as they like",
 }
 _VERSIONS: Final = ("TLS1.2", "TLS1.3", "")
 
@@ -50,6 +48,7 @@ class ProxyOptions:
     """What members see, and who vouches for them."""
     verifies_members: bool
     policy: ClientPolicy
+    keepalive: KeepalivePolicy
     log_level: str
     warnings: tuple[str, ...]
     """Flags that were taken and change nothing."""
@@ -103,19 +102,29 @@ def read_options(arguments: Sequence[str]) -> ProxyOptions:
         clients_tls,
         TlsFiles(options.cert, options.key, options.cacert),
         not options.insecure_skip_tls_verify,
-        ClientPolicy(
-            streams_max=options.max_concurrent_streams,
-            silent_s=parse_duration_s(
-                options.grpc_keepalive_interval, "--grpc-keepalive-interval"
-            ),
-            answer_s=parse_duration_s(options.grpc_keepalive_timeout, "--grpc-keepalive-timeout"),
-        ),
+        *_read_policies(options),
         "debug" if options.debug else "info",
         tuple(
             f"flag --{name} changes nothing: {reason}"
             for name, reason in WITHOUT_EFFECT.items()
             if name in given
         ),
+    )
+
+
+def _read_policies(options: argparse.Namespace) -> tuple[ClientPolicy, KeepalivePolicy]:
+    def seconds(name: str) -> float:
+        return parse_duration_s(getattr(options, name.replace("-", "_")), f"--{name}")
+
+    clients = ClientPolicy(
+        streams_max=options.max_concurrent_streams,
+        silent_s=seconds("grpc-keepalive-interval"),
+        answer_s=seconds("grpc-keepalive-timeout"),
+    )
+    return clients, KeepalivePolicy(
+        seconds("dial-keepalive-time"),
+        seconds("dial-keepalive-timeout"),
+        options.permit_without_stream,
     )
 
 
@@ -166,6 +175,9 @@ def _parser() -> argparse.ArgumentParser:
     add("--tls-max-version", default="", choices=_VERSIONS, help="maximum TLS version for clients")
     add("--grpc-keepalive-interval", default="2h", help="ping clients after this much idle time")
     add("--grpc-keepalive-timeout", default="20s", help="how long to wait for a reply to a ping")
+    add("--dial-keepalive-time", default="5s", help="ping a member after this silence; 0s: never")
+    add("--dial-keepalive-timeout", default="3s", help="how long a member has to answer a ping")
+    _add_switch(add, "permit-without-stream", "ping members even while no call is open")
     add("--grpc-keepalive-min-time", help="ignored; clients may ping at any rate")
     _add_switch(add, "auto-tls", "generate a self-signed server certificate")
     add(

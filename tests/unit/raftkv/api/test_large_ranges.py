@@ -16,7 +16,7 @@ from etcdwire.protobuf import Message, decode, encode
 from raftkv.api import limits
 from raftkv.api.access import Caller
 from raftkv.api.audit.lines import NO_SENDER
-from raftkv.api.services import RANGE_PATH
+from raftkv.api.services import RANGE_PATH, RANGE_STREAM_PATH
 from raftkv.api.turns import choose_pause_s
 from raftkv.api.v3 import large_ranges
 from raftkv.server.protocols.grpc_calls import UnaryCall
@@ -341,3 +341,40 @@ def test_queued_anonymous_txn_is_refused_once_auth_is_enabled() -> None:
     member.must("AuthEnable", ma.Nothing(), ma.HeaderOnly)
     member.deliver()
     assert answer.error == AUTH_OLD_REVISION
+
+
+@pytest.mark.parametrize("connections", [1, 40])
+def test_under_overload_some_lists_finish_in_every_period(connections: int) -> None:
+    """Forty clients list again and again. Each gives up after the time of ten lists."""
+    member, request = filled(), m.RangeRequest(b"k", b"k003000")
+    timeout = 10 * ask(member, request)[1]
+    large = member.service("KV").reader.large
+    calls: dict[int, tuple[Answer, int]] = {}
+    finished = [0] * 5
+    for turn in range(len(finished) * timeout):
+        for client in range(min(40, 1 + turn * 40 // timeout)):
+            answer, deadline = calls.get(client, (Answer(), 0))
+            if answer.body is not None or turn >= deadline:
+                finished[turn // timeout] += answer.body is not None
+                if answer.closed is not None:
+                    answer.closed()
+                calls[client] = Answer(), turn + timeout
+                large.respond(client % connections, calls[client][0], request)
+        member.run_later()
+    assert min(finished) >= 2, finished
+    while member.later:
+        member.run_later()
+    assert all(answer.body for answer, _ in calls.values())
+    assert not member.machine.kv.compactor._pinned
+
+
+def test_clients_that_do_not_read_hold_up_no_list(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PENDING_BYTES", 1)
+    member, request = filled(), m.RangeRequest(b"k", b"k003000")
+    streams = [Stream(is_read=number == 5) for number in range(10)]
+    for client, stream in enumerate(streams):
+        member.turns.client = client
+        member.open_stream(RANGE_STREAM_PATH, stream, Caller()).receive(encode(request))
+    for _ in range(500):
+        member.run_later()
+    assert all(one.is_open != one.is_read and one.error is None for one in streams)

@@ -82,7 +82,7 @@ def test_a_member_that_hangs_up_during_a_pause_has_broken_off(
 def test_a_machine_that_goes_down_while_it_installs_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(snapshots, "PROBE_EVERY_S", 1)
+    monkeypatch.setattr("raftkv.dialling.PROBE_EVERY_S", 1)
     monkeypatch.setattr(snapshots, "INSTALL_TIMEOUT_S", 30)
     with socket.socket() as probe:
         try:

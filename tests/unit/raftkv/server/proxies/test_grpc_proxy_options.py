@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.proxy.keepalive import KeepalivePolicy
 from raftkv.server.proxies.grpc_options import read_options
 from raftkv.server.settings.flag_values import ConfigError
 
@@ -21,13 +22,14 @@ def test_switches_as_go_takes_them() -> None:
 
 def test_flags_of_newer_etcd() -> None:
     options = read_options([
-        "start", "--enable-pprof", "--permit-without-stream=true", "--dial-keepalive-time", "5s",
+        "start", "--enable-pprof", "--permit-without-stream=true", "--dial-keepalive-time", "9s",
         "--grpc-keepalive-interval=30s", "--tls-min-version=TLS1.3",
     ])  # fmt: skip
     assert options.policy.silent_s == 30.0
     assert options.clients_tls.oldest_tls == "TLS1.3"
-    assert len(options.warnings) == 3
-    assert "flag --enable-pprof changes nothing: there is no Go runtime" in options.warnings[1]
+    assert options.keepalive == KeepalivePolicy(9.0, 3.0, pings_without_calls=True)
+    assert len(options.warnings) == 1
+    assert "flag --enable-pprof changes nothing: there is no Go runtime" in options.warnings[0]
 
 
 def test_what_needs_more_than_a_proxy_has_is_refused() -> None:
