@@ -53,14 +53,12 @@ def inspect(machine: Machine) -> ManualWork:
     Raises:
         Retry: systemd does not answer.
     """
-    state = machine.store.load()
-    if not state.home:
-        return ManualWork()
-    unit = machine.service.show(*PROPERTIES)
-    data, pid = Path(state.home) / DATA, unit.get("MainPID", "0")
-    if stray := _find_stray(machine, data, unit):
+    home, unit = machine.store.load().home, machine.service.show(*PROPERTIES)
+    # The state file may have been deleted along with the data.
+    data, pid = Path(home) / DATA if home else machine.paths.data, unit.get("MainPID", "0")
+    if home and (stray := _find_stray(machine, data, unit)):
         return ManualWork(stray=stray)
-    if stop := _find_stop(machine.paths, data, unit):
+    if home and (stop := _find_stop(machine.paths, data, unit)):
         return ManualWork(stop=stop)
     if open_files.are_displaced(pid, data):
         time.sleep(REPLACE_S)

@@ -2,6 +2,7 @@
 
 import re
 
+import jubilant
 import pytest
 
 from kvclient import KvClientError
@@ -97,15 +98,20 @@ def test_files_that_are_swapped_under_the_member_can_be_moved_back(operator):
             operator.keys.put("state", "refused")
         operator.step(back)
     else:
+        with pytest.raises(jubilant.TaskError, match="files that were moved"):
+            operator.juju.run("etcd/0", "snapshot")
         operator.while_stopped(back)
         operator.juju.run("etcd/0", "resume")
     assert_lasts(operator, "open")
 
 
-def test_files_that_are_deleted_under_the_member_are_restored(operator):
+@pytest.mark.parametrize("folder", [f"{DATA}/member", "/var/lib/etcd-charm"])
+def test_files_that_are_deleted_under_the_member_are_restored(operator, folder):
     back_up(operator)
-    operator.step(f"rm -r {DATA}/member")
-    operator.wait_blocked("restore")
+    operator.step(f"rm -r {folder}")
+    operator.wait_blocked(
+        "run snapshot, then restore" if operator.engine == "raftkv" else "restore"
+    )
     path, state = "/srv/backup.db", "saved"
     if operator.engine == "raftkv":  # its process has every write
         path, state = operator.juju.run("etcd/0", "snapshot").results["snapshot"]["path"], "later"

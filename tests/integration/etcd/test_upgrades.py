@@ -13,7 +13,9 @@ import jubilant
 import pytest
 
 from etcdwire.release import VERSION
-from tests.integration.etcd.conftest import ETCD
+from kvclient import RequestError
+from tests.integration.etcd.by_hand import Operator
+from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.programs import find_program, make_charm
 from tests.integration.etcd.upgrade_story import deploy
 from tests.kit.releases import LAST_RELEASE, LAST_VERSION, pack_release
@@ -111,3 +113,22 @@ def test_etcd_is_tried_and_rolled_back_too(tmp_path):
         juju.wait(lambda _: juju.ssh("etcd/0", look) != before, successes=1)
         story.wait("active", "tolerates")
         story.check()
+
+
+def test_a_refresh_from_0_3_0_keeps_lock_outs_and_added_permissions(tmp_path):
+    with open_model() as juju:
+        juju.deploy(pack_release("50802e05") or pytest.skip("needs a full clone"), "etcd")
+        operator = Operator(juju, "raftkv", 1, tmp_path)
+        juju.run("etcd/0", "generate-client-certificates", {"cn": "bob"})
+        juju.run("etcd/0", "generate-client-certificates", {"cn": "eve", "role": "read-all-keys"})
+        operator.step("""ctl user delete operator; ctl user revoke-role bob all-keys
+            ctl role grant-permission read-all-keys readwrite locks/ --prefix""")
+        juju.refresh("etcd", path=ETCD)
+        operator.wait_reported("role read-all-keys has readwrite on prefix 'locks/'")
+        juju.wait(lambda now: now.apps["etcd"].version.startswith(VERSION), successes=1)
+        assert operator.wait_healthy().apps["etcd"].app_status.message.count(" ago") == 0
+        with pytest.raises(RequestError, match="permission denied"):
+            operator.keys.get("any")
+        lines = juju.run("etcd/0", "list-certificates").results["output"].splitlines()
+        assert {line.split()[0] for line in lines if "locked out" in line} == {"operator", "bob"}
+        assert juju.run("etcd/0", "health").results["healthy"] == "true"

@@ -248,6 +248,10 @@ def test_without_a_bucket_an_id_is_refused(bench):
     [
         ({}, Bucket("b", "a", "s")),
         ({"endpoint": "minio:9000/"}, Bucket("b", "a", "s", "https://minio:9000")),
+        (
+            {"region": "cn-north-1"},
+            Bucket("b", "a", "s", "https://s3.cn-north-1.amazonaws.com.cn", region="cn-north-1"),
+        ),
         ({"s3-uri-style": "path"}, Bucket("b", "a", "s", uri_style="path")),
         ({"s3-uri-style": "host"}, Bucket("b", "a", "s", uri_style="host")),
         (

@@ -2,7 +2,6 @@
 
 import pytest
 
-from etcd_charm.cluster.interfaces.buckets import decode_bucket
 from etcd_charm.cluster.interfaces.tls import fill_names
 from etcd_charm.cluster.settings import Settings, load_settings
 
@@ -104,10 +103,3 @@ def test_names_for_certificates_know_the_unit():
 @pytest.mark.parametrize("zone", ["America/New_York", "America/Port-au-Prince", "Etc/GMT+5"])
 def test_a_schedule_may_name_any_time_zone(zone):
     assert not load_settings({"snapshot-schedule": f"*-*-* 03:00 {zone}"})[1]
-
-
-def test_a_region_in_china_has_its_own_domain():
-    bucket = decode_bucket(
-        {"bucket": "b", "region": "cn-north-1"}, {"access-key": "a", "secret-key": "s"}
-    )
-    assert bucket.endpoint == "https://s3.cn-north-1.amazonaws.com.cn"

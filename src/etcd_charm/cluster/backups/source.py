@@ -3,6 +3,11 @@
 from etcd_charm.cluster.facts import DataState, Facts, name_member
 
 
+def would_read_other_files(facts: Facts) -> bool:
+    """Whether this unit's etcd has lost its files. It would send what is in their place, or crash."""
+    return facts.settings.engine == "etcd" and facts.engine.manual.has_lost_files
+
+
 def choose_source(facts: Facts) -> str:
     """Return the client URL of a healthy voter that has every write, or "" if there is none.
 
@@ -17,6 +22,7 @@ def choose_source(facts: Facts) -> str:
         voter
         for voter in view.voters
         if voter.is_reachable and not voter.is_cut_off and voter.member_id not in facts.diverged
+        if not (voter == own and would_read_other_files(facts))
     ]
     usable.sort(
         key=lambda one: (

@@ -10,7 +10,7 @@ from pathlib import Path
 import ops
 
 from etcd_charm.cluster.backups.jobs import Job, is_trigger_due, record_snapshot
-from etcd_charm.cluster.backups.source import choose_source
+from etcd_charm.cluster.backups.source import choose_source, would_read_other_files
 from etcd_charm.cluster.backups.status import describe_drill
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator, Retry
@@ -78,6 +78,10 @@ def take_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     source = choose_source(facts)
     if not source and (not facts.engine.is_running or facts.member is None):
         raise ActionRefused("this unit has no running member, and the others have no quorum")
+    if not source and would_read_other_files(facts):
+        raise ActionRefused(
+            "etcd cannot save a snapshot of files that were moved: see juju status"
+        )
     demand_filled(facts)
     target = event.load_params(SnapshotParams).target
     _update_archiver(context, juju, facts)
