@@ -11,14 +11,12 @@ import pytest
 
 from tests.conformance.api import runner
 from tests.kit.servers import Cluster, command_of
-from tests.kit.sweeps import IS_LONG
 
-OURS = ["workers", "raftkv"] if IS_LONG else ["workers"]
+OURS = ["workers", pytest.param("raftkv", marks=pytest.mark.long)]
 """A member with worker processes, as on more than two cores, and one without."""
 V2_ENGINES = [*OURS, "etcd"]
-V3_ENGINES = [*OURS, "newest"]
-GRPC_ENGINES = V3_ENGINES if IS_LONG else OURS
-"""The record is etcd's own; that it says the same over gRPC is looked at in the long tests."""
+V3_ENGINES = [*OURS, pytest.param("newest", marks=pytest.mark.long)]
+"""Only the long tests build the newest etcd, and check the recordings against it."""
 FLAGS = ("--bcrypt-cost", "4")
 RECORDED_FROM = {"etcd": "3.4.23", "newest": "3.7.4"}
 """Version 2 from the last etcd that has it, Debian's; version 3 from the newest, where Go builds it."""
@@ -40,7 +38,7 @@ def skip_if_other(engine: str) -> None:
 
 
 def make_cluster(engine: str, directory: Path) -> Cluster:
-    if engine in OURS:
+    if engine not in RECORDED_FROM:
         workers = 2 if engine == "workers" else 0
         return Cluster("raftkv", directory, flags=(*FLAGS, f"--workers={workers}"))
     skip_if_other(engine)
@@ -58,7 +56,7 @@ on_v2 = pytest.mark.parametrize("server", V2_ENGINES, indirect=True, scope="modu
 on_v3 = pytest.mark.parametrize("server", V3_ENGINES, indirect=True, scope="module")
 
 
-@pytest.fixture(scope="module", params=GRPC_ENGINES)
+@pytest.fixture(scope="module", params=V3_ENGINES)
 def grpc_server(
     request: pytest.FixtureRequest, tmp_path_factory: Any
 ) -> Iterator[runner.GrpcServer]:
