@@ -20,6 +20,11 @@ class UserSpec:
     last_roles: tuple[str, ...] | None = None
     """The roles that such a user was last seen with. Empty if it is locked out, `None` if it is new."""
 
+    @property
+    def roles(self) -> tuple[str, ...]:
+        """Its roles, as far as the charm knows them without asking the cluster."""
+        return (self.role,) if self.last_roles is None else self.last_roles
+
 
 @frozen
 class ClientGrant:

@@ -321,7 +321,7 @@ class Code(enum.Enum):
     CHANGE_UNDONE = (
         Level.ACTIVE,
         "In the last day, the charm undid a manual change to a member.",
-        "Use the action or option that the message names.",
+        "Nothing is needed now. The message names how to make such a change last.",
     )
     DATA_REPLACED = (
         Level.ACTIVE,
@@ -331,7 +331,7 @@ class Code(enum.Enum):
     CLUSTER_ID_CHANGED = (
         Level.ACTIVE,
         "In the last day, a restore or a new bootstrap replaced the cluster. `juju debug-log` has both IDs.",
-        "Restart the clients that cache or watch keys.",
+        "Restart the clients that cache or watch keys. Lock out any user that the snapshot has brought back.",
     )
     ROLE_EDITED = (
         Level.ACTIVE,

@@ -19,22 +19,34 @@ class Notice(enum.Enum):
 
     CRASHES = Code.CRASHED, "{unit} crashed repeatedly", "see its journal"
     DATA = Code.DATA_REPLACED, "the data of {unit} was replaced by hand", ""
-    STOP = Code.CHANGE_UNDONE, "started {unit} after a manual stop", "use pause"
-    CONFIG = Code.CHANGE_UNDONE, "reset the configuration of {unit}", "use juju config"
-    FORCE = Code.CHANGE_UNDONE, "removed force-new-cluster on {unit}", "use rebuild-cluster"
-    DATA_PATH = Code.CHANGE_UNDONE, "reset the data path of {unit}", "use juju add-storage"
+    STOP = Code.CHANGE_UNDONE, "started {unit} after a manual stop", "next time use pause"
+    CONFIG = Code.CHANGE_UNDONE, "reset the configuration of {unit}", "next time use juju config"
+    FORCE = (
+        Code.CHANGE_UNDONE,
+        "removed force-new-cluster on {unit}",
+        "next time use rebuild-cluster",
+    )
+    DATA_PATH = (
+        Code.CHANGE_UNDONE,
+        "reset the data path of {unit}",
+        "next time use juju add-storage",
+    )
     CERTIFICATES = (
         Code.CHANGE_UNDONE,
         "reset the certificates of {unit}",
-        "use rotate-certificates or a TLS provider",
+        "next time use rotate-certificates or a TLS provider",
     )
     PEER_URL = (
         Code.CHANGE_UNDONE,
         "reset the peer URL of {unit}",
-        "use management_port or juju bind",
+        "next time use management_port or juju bind",
     )
-    REMOVAL = Code.CHANGE_UNDONE, "added {unit} again after its removal", "use juju remove-unit"
-    ADDITION = Code.CHANGE_UNDONE, "removed an unstarted member", "use juju add-unit"
+    REMOVAL = (
+        Code.CHANGE_UNDONE,
+        "added {unit} again after its removal",
+        "only juju remove-unit lasts",
+    )
+    ADDITION = Code.CHANGE_UNDONE, "removed an unstarted member", "next time use juju add-unit"
 
     def report(self, unit: str, age_s: int) -> Condition:
         """Return the note for this event on a unit."""
@@ -64,9 +76,10 @@ def list_notes(by_unit: Mapping[str, Notices], now_s: int) -> Iterator[Condition
 
 
 def list_id_change(
-    change: ClusterIdChange | None, present: str, now_s: int
+    change: ClusterIdChange | None, present: str, now_s: int, *, has_users: bool
 ) -> Iterator[Condition]:
     """Report a new cluster ID for a day: clients may hold revisions and leases of the former cluster."""
     if change and present != change.former and not has_passed(REPORTED_S, change.at_s, now_s):
         age = format_age(now_s - change.at_s)
-        yield Code.CLUSTER_ID_CHANGED.report(f"cluster ID changed {age} ago")
+        advice = " (check users with list-certificates)" if has_users else ""
+        yield Code.CLUSTER_ID_CHANGED.report(f"cluster ID changed {age} ago{advice}")

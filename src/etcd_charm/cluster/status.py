@@ -416,8 +416,8 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
         return []  # a leaving unit may not be able to ask: the next leader sets the status
     if split := standing_back.find_split(facts):
         return [split]
-    found = list_causes(facts)
-    if plan.blocked and view and (facts.engine.manual.stray or not facts.other_voters):
+    found, manual = list_causes(facts), facts.engine.manual
+    if plan.blocked and view and (manual.stray or manual.has_lost_files or not facts.other_voters):
         found.append(plan.blocked)
     if facts.clock_error:
         found.append(Code.CLOCK_WRONG.report(f"{facts.unit}: {facts.clock_error}"))
@@ -473,7 +473,9 @@ def _list_warnings(facts: Facts) -> Iterator[Condition]:
     if low := [u for u in sorted(facts.units_alive) if is_low.get(u) and u not in facts.bad_disks]:
         yield Code.DISK_LOW.report(f"disk nearly full on {', '.join(low)}")
     record, by_unit = facts.record, {str(peer.unit): peer.notices for peer in facts.peers}
-    yield from notices.list_id_change(record.cluster_id_change, record.cluster_id, facts.now_s)
+    yield from notices.list_id_change(
+        record.cluster_id_change, record.cluster_id, facts.now_s, has_users=bool(record.last_roles)
+    )
     yield from notices.list_notes({**by_unit, facts.unit: facts.engine.notices}, facts.now_s)
     yield from access_drift.list_notes(facts)
     yield from repair.list_notes(facts)

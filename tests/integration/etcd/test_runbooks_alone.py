@@ -127,23 +127,23 @@ def test_member_add_names_the_command_and_a_forced_start_works(operator):
             "an added member never started: run rebuild-cluster, then juju add-unit"
         )
     else:  # raftkvd gives it no vote before it has started
-        operator.wait_reported("(use juju add-unit)")
+        operator.wait_reported("(next time use juju add-unit)")
     operator.while_stopped(f"echo 'force-new-cluster: true' >>{CONFIG}")
     operator.step("systemctl start $SERVICE")
     assert_lasts(operator, "forced")
-    operator.wait_reported("(use rebuild-cluster)")
+    operator.wait_reported("(next time use rebuild-cluster)")
     assert "force-new-cluster" not in operator.shell(f"cat {CONFIG}")
 
 
 def test_a_new_peer_url_is_reset_and_the_option_named(operator):
     before = operator.list_members()["etcd0"]
     operator.step(f"ctl member update {before['id']} --peer-urls=https://127.0.0.1:12380")
-    operator.wait_reported("(use management_port or juju bind)")
+    operator.wait_reported("(next time use management_port or juju bind)")
     assert operator.list_members()["etcd0"] == before
     operator.step(
         f"sed -i 's/:2380/:12380/; s/:2379/:12379/' {CONFIG}; systemctl restart $SERVICE"
     )
-    operator.wait_reported("(use juju config)")
+    operator.wait_reported("(next time use juju config)")
     assert operator.list_members()["etcd0"] == before
 
 
@@ -152,7 +152,7 @@ def test_new_certificates_are_kept_aside_and_the_action_named(operator):
         "cd /srv; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=mine -keyout server.key "
         "-out server.crt; cp server.key server.crt /etc/etcd/tls"
     )
-    operator.wait_reported("(use rotate-certificates or a TLS provider)")
+    operator.wait_reported("(next time use rotate-certificates or a TLS provider)")
     operator.shell("cmp /srv/server.key /var/lib/etcd-charm/edited/server.key")
     operator.wait_healthy()
     assert operator.keys.put("state", "trusted")
@@ -173,6 +173,12 @@ def test_users_and_roles_stay_as_they_were_left(operator, tmp_path):
         operator.keys.get("state")
     assert "locked out" in operator.juju.run("etcd/0", "list-certificates").results["output"]
     assert Keys(operator.juju, tmp_path).put("state", "readmitted")
+
+
+def test_a_lock_out_triggers_the_hook_that_records_it(operator):
+    operator.juju.run("etcd/0", "generate-client-certificates", {"cn": "dave"})
+    operator.shell("systemctl stop 'etcd-wake-*.timer'; ctl user delete dave")
+    wait_for(lambda: "dave loses all access" in operator.juju.debug_log(limit=50), 30, "a hook")
 
 
 def test_systemd_restarts_a_terminated_member_without_a_hook(operator):

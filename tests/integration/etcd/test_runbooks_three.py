@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.integration.etcd.by_hand import DATA, deploy
+from tests.integration.etcd.by_hand import CONFIG, DATA, deploy
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
@@ -37,7 +37,7 @@ def test_a_member_is_replaced(operator):
 def test_a_removed_member_rejoins_and_the_command_is_named(operator):
     former = operator.list_members()["etcd1"]["id"]
     operator.step(f"until ctl member remove {former}; do sleep 1; done")
-    operator.wait_reported("(use juju remove-unit)")
+    operator.wait_reported("(only juju remove-unit lasts)")
     assert_consistent(operator, "kept")
 
 
@@ -56,6 +56,22 @@ def test_a_restore_on_one_unit_blocks_until_the_operator_chooses(operator):
     assert_consistent(operator, "later")
     assert operator.read_cluster_id() == cluster_id
     assert "cluster ID" not in operator.juju.status().apps["etcd"].app_status.message
+
+
+def test_a_forced_start_does_not_cost_the_majority_its_later_writes(operator):
+    stale, majority = "etcd/2", ("etcd/0", "etcd/1")
+    operator.while_stopped(f"echo 'force-new-cluster: true' >>{CONFIG}", unit=stale)
+    operator.step("until ctl put state unreplicated; do sleep 1; done")
+    for unit in majority:
+        operator.while_stopped(unit=unit)
+    operator.step("systemctl start $SERVICE", stale)
+    for unit in majority:
+        operator.start(unit)
+    for unit in majority:
+        operator.wait_blocked("two clusters", unit)
+    operator.while_stopped(f"mv {DATA} /srv/forced", unit=stale)
+    operator.juju.run(stale, "resume")
+    assert_consistent(operator, "unreplicated")
 
 
 def test_a_restore_on_all_units_takes_effect_and_is_reported(operator, tmp_path):

@@ -120,6 +120,17 @@ def test_an_old_snapshot_gets_the_users_as_they_were_last(unit, root, tmp_path):
     assert read_roles(root) == {"root": ("root",), **readers}
 
 
+def test_a_lock_out_is_known_without_a_quorum(unit, root, tmp_path):
+    root.user_delete("alice")
+    unit.settle()
+    unit.bench.engine.stop()
+    assert "locked out" in run_action(unit.bench, "list-certificates", unit.state)["output"]
+    unit.bench.engine.restored_roles = {"alice": ["all-keys"]}
+    (tmp_path / "snapshot").write_bytes(b"x")
+    results = run_action(unit.bench, "restore", unit.state, path=str(tmp_path / "snapshot"))
+    assert "alice gets role all-keys (had no role)" in results["warning"]
+
+
 def test_edits_of_built_in_roles_stay_and_are_reported(unit, root):
     unit.issue("viewer", "read-all-keys")
     root.role_grant_permission("read-all-keys", "locks/", "locks0")

@@ -31,7 +31,10 @@ def test_the_charm_waits_15_minutes_from_the_last_change(deploy):
     assert look_after(model, agent, 14).startswith("stopped and changed by hand, starts in 1 min")
     assert not agent.actor.is_running
     step_until(model, model.is_healthy)
-    assert "started etcd/0 after a manual stop 0 s ago (use pause)" in model.app_status.message
+    assert (
+        "started etcd/0 after a manual stop 0 s ago (next time use pause)"
+        in model.app_status.message
+    )
     look_after(model, agent, 24 * 60)
     assert "manual stop" not in model.app_status.message
 

@@ -8,7 +8,8 @@ import pytest
 
 from etcd_charm.cluster.conditions import Code, Level
 from etcd_charm.cluster.damage import Cause, Damage
-from etcd_charm.cluster.facts import Claim, EngineFacts, PeerUnit
+from etcd_charm.cluster.facts import Claim, DataState, EngineFacts, PeerUnit
+from etcd_charm.cluster.manual_work import ManualWork
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.cluster.steps import BeginRepair, RestartMember, UpdateMember
@@ -135,3 +136,22 @@ def test_members_that_have_swapped_addresses_do_not_wait_for_each_other():
     assert list_steps(url(0), url(1)) == (UpdateMember(100, interim),)
     assert list_steps(interim, url(1)) == ()
     assert list_steps(interim, url(0)) == (UpdateMember(100, url(1)),)
+
+
+@pytest.mark.parametrize(
+    ("listed", "stopped_for", "is_kept"),
+    [([2], (), True), ([1, 2], (), False), ([2], ("r1",), False)],
+)
+def test_a_majority_keeps_its_data_after_a_manual_forced_start(listed, stopped_for, is_kept):
+    engine = replace(RUNNING, is_running=False, stopped_for=stopped_for)
+    known = facts(1, 2, engine=engine, member_id=100, view=view(*map(member, listed)))
+    assert (not decide(known).steps) == is_kept
+    assert report(known).message.startswith("two clusters: etcd/0 etcd/1, and the rest") == is_kept
+
+
+def test_members_that_have_all_lost_their_files_ask_for_a_snapshot():
+    engine = replace(RUNNING, data=DataState.NEW, manual=ManualWork(has_lost_files=True))
+    known = facts(1, 2, engine=engine, view=view(*map(member, range(3)), has_quorum=False))
+    for shown in (report(known), describe_app(known, decide(known))):
+        assert shown.level is Level.BLOCKED
+        assert "run snapshot before a restart" in shown.message[:120]

@@ -80,7 +80,7 @@ def list_changes(state: AuthState, access: Access) -> Iterator[Change]:
     if ROOT not in state.roles and ROOT not in state.users.get(ROOT, ()):
         yield Change("role add", ROOT)
     yield from _keep_user(state, ROOT, ROOT)
-    used = {ALL_KEYS, *(role for user in access.users for role in _list_roles(user))}
+    used = {ALL_KEYS, *(role for user in access.users for role in user.roles)}
     for role in sorted(used & BUILT_IN.keys()):
         yield from _keep_built_in(state, access, role)
     for user in access.users:
@@ -90,7 +90,7 @@ def list_changes(state: AuthState, access: Access) -> Iterator[Change]:
         elif not user.keeps_roles or _is_new(state, access, user):
             # A role of the operator's may be newer than restored data. Auth does not wait for it.
             known = (ROOT, *BUILT_IN, *state.roles)
-            yield from _keep_user(state, user.name, *(r for r in _list_roles(user) if r in known))
+            yield from _keep_user(state, user.name, *(r for r in user.roles if r in known))
     for name in sorted(set(access.gone) - {ROOT}):
         if name in state.users:
             yield Change("user delete", name)
@@ -119,10 +119,6 @@ def list_edited_roles(state: AuthState) -> Iterator[str]:
             yield f"role {role} lacks {permission}"
         for extra in sorted(present - {permission}):
             yield f"role {role} has {extra}"
-
-
-def _list_roles(user: UserSpec) -> tuple[str, ...]:
-    return (user.role,) if user.last_roles is None else user.last_roles
 
 
 def _is_new(state: AuthState, access: Access, user: UserSpec) -> bool:

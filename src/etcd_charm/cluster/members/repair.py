@@ -150,6 +150,9 @@ def _decide_without_majority(facts: Facts, damage: Damage) -> Plan:
         return Plan(blocked=replace(lost, remedy=SALVAGE) if can_salvage(facts) else lost)
     if (
         view is not None
+        and (
+            view.has_quorum or not has_lost_files
+        )  # the others may answer without their files too
         and sum(one.is_reachable for one in facts.other_voters) > len(view.voters) // 2
     ):
         reason = f"{damage}: waiting for a healthy majority"

@@ -3,7 +3,7 @@
 from typing import Final
 
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.facts import DataState, Facts
+from etcd_charm.cluster.facts import ClusterView, DataState, Facts, UnitName, name_member
 from etcd_charm.cluster.manual_work import WAIT_S
 from etcd_charm.cluster.members.membership import REMOVED
 from etcd_charm.cluster.members.repair import has_healthy_majority
@@ -48,10 +48,30 @@ def find_split(facts: Facts) -> Condition | None:
     has_others = bool(facts.other_voters) or facts.member is None
     if found and has_others and view.cluster_id not in (0, found.cluster_id):
         apart.add(facts.unit)
+    apart = apart or _list_outcast_majority(facts, view)
     if not apart:
         return None
     text = f"two clusters: {' '.join(sorted(apart))}, and the rest"
     return Code.CLUSTER_SPLIT.report(text, retry_after_s=POLL_S)
+
+
+def _list_outcast_majority(facts: Facts, view: ClusterView) -> set[UnitName]:
+    """Return this unit and the others that the list lacks, if they were a majority.
+
+    A manual forced start removes them without comparing logs, so they may hold writes that it lacks.
+    """
+    engine = facts.engine
+    if not view.has_quorum or facts.member is not None or engine.data is DataState.NEW:
+        return set()
+    if engine.is_homeless or engine.stopped_for or not facts.shown.member_id:
+        return set()
+    units = {
+        facts.unit,
+        *(peer.unit for peer in facts.peers if peer.member_id),
+    } & facts.units_alive
+    listed = {member.name for member in view.members}
+    outcast = {unit for unit in units - facts.record.dead_units if name_member(unit) not in listed}
+    return outcast if len(outcast) > len(view.members) else set()
 
 
 def find_undone(facts: Facts, step: Step) -> Notice | None:

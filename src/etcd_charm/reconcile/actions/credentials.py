@@ -84,9 +84,7 @@ The holder of client.key is user {name} of the cluster, with the role {role}.
 For the dashboard, import client.p12 into your browser. Its password is {password}
 """
 OUTSIDE = "\nFrom outside the model, after juju expose, set ETCDCTL_ENDPOINTS to {}\n"
-ROLES_UNKNOWN = (
-    "these are the roles that the certificates were issued with, and may be outdated: {}"
-)
+ROLES_UNKNOWN = "these are the last known roles, and may be outdated: {}"
 
 
 @dataclass
@@ -260,7 +258,11 @@ def list_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
     lines = []
     for entry in juju.issued:
         role = entry.role or ALL_KEYS
-        present = [role] if roles is None else roles.get(entry.cn, ())
+        present = (
+            juju.record.last_roles.get(entry.cn, [role])
+            if roles is None
+            else roles.get(entry.cn, ())
+        )
         described = describe_roles(role, present)
         lines.append(f"{entry.cn} {entry.serial} until {entry.ends} {described}")
     lines += [f"{name} (related application)" for name in juju.consumers]

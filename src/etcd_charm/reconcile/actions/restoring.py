@@ -141,14 +141,14 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
 
 
 def _describe_role_changes(context: ActionContext, facts: Facts, report: RestoreReport) -> str:
-    """Return whose access the restored data changes. Without a quorum, go by the certificates."""
+    """Return whose access the restored data changes. Without a quorum, go by the last known roles."""
     if report.roles is None or not facts.settings.has_auth:
         return ""
     after = report.roles
     try:
         before = context.read_roles(facts)
     except Retry:
-        before = {**after, **{user.name: [user.role] for user in facts.clients.users}}
+        before = {**after, **{user.name: user.roles for user in facts.clients.users}}
     lines = list_role_changes(before, after)
     return limit_lines([ROLES_CHANGE, *lines]) if lines else ""
 

@@ -208,6 +208,12 @@ FIGURES: Final = (
         lambda of: of.machine.kv.index.live_count,
     ),
     Figure(
+        "etcd_debugging_auth_revision",
+        "gauge",
+        "Grows with each change of users or roles.",
+        lambda of: of.machine.auth.revision,
+    ),
+    Figure(
         "etcd_debugging_mvcc_current_revision",
         "gauge",
         "Revision of the store.",
