@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.conformance.api.test_api import skip_if_other
+from tests.conformance.api.test_api import NEWEST, skip_if_other
 from tests.differential.candidates import compare_candidates, make_steps
 from tests.differential.comparison import compare
 from tests.differential.odd_values import compare_odd_values
@@ -70,7 +70,7 @@ def test_same_answers_over_restarts(tmp_path_factory: pytest.TempPathFactory) ->
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("servers", ["newest"], indirect=True, scope="module")
+@pytest.mark.parametrize("servers", [NEWEST], indirect=True, scope="module")
 def test_same_answers_of_version_3(servers: tuple[str, str], seed: int) -> None:
     difference = compare(*servers, seed, STEPS, has_v2=False)
     assert difference is None, str(difference)
@@ -84,21 +84,21 @@ def test_same_surface_of_v2(servers: tuple[str, str], seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("servers", ["newest"], indirect=True, scope="module")
+@pytest.mark.parametrize("servers", [NEWEST], indirect=True, scope="module")
 def test_same_rights(servers: tuple[str, str], seed: int) -> None:
     difference = compare_rights(*servers, seed, STEPS)
     assert difference is None, str(difference)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("servers", ["newest"], indirect=True, scope="module")
+@pytest.mark.parametrize("servers", [NEWEST], indirect=True, scope="module")
 def test_same_refusals_of_odd_values(servers: tuple[str, str], seed: int) -> None:
     difference = compare_odd_values(*servers, seed, 2 * STEPS)
     assert difference is None, str(difference)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("servers", ["newest"], indirect=True, scope="module")
+@pytest.mark.parametrize("servers", [NEWEST], indirect=True, scope="module")
 def test_same_watches(servers: tuple[str, str], seed: int) -> None:
     difference = compare_watches(*servers, seed, STEPS // 2)
     assert difference is None, str(difference)

@@ -15,8 +15,9 @@ from tests.kit.servers import Cluster, command_of
 OURS = ["workers", pytest.param("raftkv", marks=pytest.mark.long)]
 """A member with worker processes, as on more than two cores, and one without."""
 V2_ENGINES = [*OURS, "etcd"]
-V3_ENGINES = [*OURS, pytest.param("newest", marks=pytest.mark.long)]
+NEWEST = pytest.param("newest", marks=pytest.mark.long)
 """Only the long tests build the newest etcd, and check the recordings against it."""
+V3_ENGINES = [*OURS, NEWEST]
 FLAGS = ("--bcrypt-cost", "4")
 RECORDED_FROM = {"etcd": "3.4.23", "newest": "3.7.4"}
 """Version 2 from the last etcd that has it, Debian's; version 3 from the newest, where Go builds it."""

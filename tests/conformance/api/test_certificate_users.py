@@ -10,14 +10,14 @@ import pytest
 
 from etcdwire.errors import Code
 from kvclient import Client, ClientTLS, RequestError
-from tests.conformance.api.test_api import skip_if_other
+from tests.conformance.api.test_api import NEWEST, skip_if_other
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster
 
 Ask = Callable[..., int]
 
 
-@pytest.fixture(params=["raftkv", "newest"])
+@pytest.fixture(params=["raftkv", NEWEST])
 def ask(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[str, Ask]]:
     """The engine, and what asks it with a certificate; gives the code of the answer."""
     skip_if_other(request.param)

@@ -11,10 +11,10 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from kvclient import Client, RequestError
-from tests.conformance.api.test_api import skip_if_other
+from tests.conformance.api.test_api import NEWEST, skip_if_other
 from tests.kit.servers import Cluster
 
-ENGINES = ["raftkv", "newest"]
+ENGINES = ["raftkv", NEWEST]
 WATCH = b"/etcdserverpb.Watch/Watch"
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 HASH = 4145577344

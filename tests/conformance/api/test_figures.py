@@ -11,12 +11,12 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.protobuf import encode
-from tests.conformance.api.test_api import skip_if_other
+from tests.conformance.api.test_api import NEWEST, skip_if_other
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 
-ENGINES = ["raftkv", "newest"]
+ENGINES = ["raftkv", NEWEST]
 METHOD = 'grpc_method="{}",grpc_service="etcdserverpb.{}",grpc_type="{}"'
 WATCH = METHOD.format("Watch", "Watch", "bidi_stream")
 KEEP_ALIVE = METHOD.format("LeaseKeepAlive", "Lease", "bidi_stream")

@@ -12,7 +12,7 @@ import pytest
 from etcdwire.errors import COMPACTED
 from kvclient import Client, RequestError
 from tests.conformance.api import runner
-from tests.conformance.api.test_api import RECORDED_FROM, skip_if_other
+from tests.conformance.api.test_api import NEWEST, skip_if_other
 from tests.kit.servers import Cluster
 
 SEEDS = [1, 2, 3]
@@ -71,7 +71,7 @@ def look(client: Client, revision: int) -> Any:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("engine", ["raftkv", *RECORDED_FROM])
+@pytest.mark.parametrize("engine", ["raftkv", "etcd", NEWEST])
 def test_hashes(engine: str, seed: int, tmp_path: Path) -> None:
     skip_if_other(engine)
     with Cluster(engine, tmp_path) as cluster:

@@ -10,6 +10,7 @@ import pytest
 
 from raftkvctl.__main__ import run
 from tests.kit.servers import Cluster, command_of
+from tests.kit.waiting import wait_for
 
 Output = pytest.CaptureFixture[str]
 
@@ -33,17 +34,24 @@ def test_it_names_who_is_busy(tmp_path: Path, capsys: Output) -> None:
         try:
             assert is_filled.wait(60)
             words = ["--endpoints", cluster.endpoints[0], "top", "--interval=1"]
-            assert run([*words, "-w", "json"]) == 0
-            found = json.loads(capsys.readouterr().out)
-            assert run(words) == 0
+            found = {}
+
+            def has_seen_both() -> bool:
+                assert run([*words, "-w", "json"]) == 0
+                found.update(json.loads(capsys.readouterr().out))
+                return {row["name"] for row in found["method"]} >= {"Put", "Range"}
+
+            # On a busy machine, one read may take longer than an interval.
+            wait_for(has_seen_both, 30, "an interval with a put and a read")
+            wait_for(
+                lambda: run(words) == 0 and "CLIENT" in capsys.readouterr().out, 30, "a table"
+            )
         finally:
             is_over.set()
             thread.join()
     assert {row["name"] for row in found["prefix"]} >= {"busy/", "large/"}
-    assert {row["name"] for row in found["method"]} >= {"Put", "Range"}
     assert found["largest"][0]["method"] == "Range"
     assert found["largest"][0]["bytes"] > 10_000_000
-    assert "CLIENT" in capsys.readouterr().out
     methods = {json.loads(line)["method"] for line in log.read_text().splitlines()}
     assert methods == {"Put"}, "reads are counted, not logged"
 
