@@ -9,7 +9,7 @@ from fnmatch import fnmatch
 
 
 def _daemon(names: str) -> tuple[str, ...]:
-    return tuple(f"integration/daemon/test_{name}" for name in names.split())
+    return tuple(f"integration/daemon/*/test_{name}" for name in names.split())
 
 
 def _charm(names: str) -> tuple[str, ...]:

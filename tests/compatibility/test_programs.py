@@ -12,13 +12,13 @@ SUITES = {
     "client": (
         "unit/kvclient/**/test_*",
         "integration/kvclient/test_*",
-        "integration/daemon/test_testing_package",
-        "unit/etcd_charm/test_relation_library",
+        "integration/daemon/**/test_testing_package",
+        "unit/etcd_charm/**/test_relation_library",
     ),
     "raftkvctl": (
         "unit/raftkvctl/test_*",
         "conformance/raftkvctl/test_*",
-        *(f"integration/daemon/test_{name}" for name in COMMANDS.split()),
+        *(f"integration/daemon/**/test_{name}" for name in COMMANDS.split()),
     ),
 }
 

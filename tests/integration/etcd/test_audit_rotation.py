@@ -16,8 +16,8 @@ from etcd_charm.workload.machine.paths import USER, Paths
 from raftkvctl.__main__ import run
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
-from tests.unit.etcd_charm.test_options import render
-from tests.unit.etcd_charm.test_workload_files import ROOT, authorities
+from tests.unit.etcd_charm.reconcile.test_options import render
+from tests.unit.etcd_charm.workload.test_workload_files import ROOT, authorities
 
 __all__ = ["authorities"]
 

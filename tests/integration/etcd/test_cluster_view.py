@@ -20,8 +20,8 @@ from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
 from kvclient import Client, ClientTLS, KvClientError
 from kvclient.methods.applied_index import TEMPORARY_ROLE
-from tests.integration.daemon.test_standby import standby_command
-from tests.integration.daemon.test_versions import unpack, upgrade
+from tests.integration.daemon.replica.test_versions import unpack, upgrade
+from tests.integration.daemon.replication.test_standby import standby_command
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for

@@ -26,8 +26,11 @@ DAEMON_TESTS = """
 SUITES = {
     "conformance": ["tests/conformance/api/test_api.py", "-k", "raftkv or workers"],
     "differential": ["tests/differential"],
-    "daemon": [f"tests/integration/daemon/test_{name}.py" for name in DAEMON_TESTS.split()],
-    "failed-syncs": ["tests/integration/daemon/test_failed_syncs.py"],
+    "daemon": [
+        next(ROOT.glob(f"tests/integration/daemon/**/test_{name}.py"))
+        for name in DAEMON_TESTS.split()
+    ],
+    "failed-syncs": ["tests/integration/daemon/server/disks/test_failed_syncs.py"],
 }
 LONG_SUITES = {"conformance", "failed-syncs"}
 """In their default form, the first does not run both with and without workers, and the second has no test."""

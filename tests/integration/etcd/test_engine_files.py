@@ -47,7 +47,7 @@ from raftkv.replication.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.etcd.conftest import ROOT
 from tests.kit.servers import free_ports
 from tests.kit.waiting import wait_for
-from tests.unit.etcd_charm.test_etcd_certificates import CURVE, make_pair
+from tests.unit.etcd_charm.workload.test_etcd_certificates import CURVE, make_pair
 
 pytestmark = pytest.mark.integration
 

@@ -10,7 +10,7 @@ from etcd_charm.workload import users
 from etcd_charm.workload.admin import read_roles
 from tests.kit.servers import Cluster, command_of
 from tests.unit.etcd_charm.conftest import app_bag, bench
-from tests.unit.etcd_charm.test_actions import run_action
+from tests.unit.etcd_charm.reconcile.actions.test_actions import run_action
 
 __all__ = ["bench"]
 

@@ -35,7 +35,7 @@ from tests.kit.memory_storage import FakeStore
 from tests.simulation.charm.executor_model import ExecutorModel
 from tests.simulation.charm.fake_systemd import FakeSystemd
 from tests.simulation.charm.whole_model import Agent
-from tests.unit.etcd_charm.test_buckets import ANSWER, KEYS
+from tests.unit.etcd_charm.reconcile.actions.test_buckets import ANSWER, KEYS
 
 JUJU_MODEL = testing.Model("year")
 

@@ -24,7 +24,7 @@ from etcd_charm.workload.machine import host, listeners
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.fake_systemd import WRONG_VALUE, FakeSystemd, read_defect
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
-from tests.unit.etcd_charm.test_workload_files import write_wheel
+from tests.unit.etcd_charm.workload.test_workload_files import write_wheel
 
 GOOD = "0.2.0"
 REST_S = 30

@@ -22,7 +22,7 @@ from kvbackup.storage import encryption
 from kvclient.archive.times import format_time
 from raftkv.snapshot.restore import choose_bump
 from tests.kit.memory_storage import FakeStore
-from tests.unit.etcd_charm.test_archives import KEY, NOON
+from tests.unit.etcd_charm.reconcile.actions.test_archives import KEY, NOON
 
 BILLION = 10**9
 MONTH_S = 30 * DAY_S

@@ -18,7 +18,7 @@ from kvbackup.repository.retention import DAY_S, Retention
 from kvbackup.storage import encryption
 from kvbackup.storage.folder import FolderStorage
 from tests.kit.memory_storage import FakeStore
-from tests.unit.etcd_charm.test_archives import KEY, NOON, make_segment
+from tests.unit.etcd_charm.reconcile.actions.test_archives import KEY, NOON, make_segment
 
 
 class Store(FakeStore):
