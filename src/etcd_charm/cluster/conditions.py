@@ -76,7 +76,7 @@ class Code(enum.Enum):
         Level.BLOCKED,
         "`data-dir` or a link leads to a directory that the charm does not manage.",
         Shown(
-            "stop the member, move it to {data} and run resume; next time use restore or juju add-storage"
+            "stop the member, put it in place of {data} and run resume; next time use restore or juju add-storage"
         ),
     )
     ADDRESSES_CHANGED = (

@@ -60,7 +60,9 @@ def test_a_restore_into_another_directory_is_blocked_until_it_is_moved(operator,
     operator.step(f"ctl snapshot restore /srv/backup.db --data-dir {folder}")
     operator.step(f"sed -i 's|^data-dir:.*|data-dir: {folder}|' {CONFIG}")
     operator.start()
-    operator.wait_blocked(f"unmanaged data in {folder}: stop the member, move it to {DATA}")
+    operator.wait_blocked(
+        f"unmanaged data in {folder}: stop the member, put it in place of {DATA}"
+    )
     operator.step(f"systemctl stop $SERVICE; mv {DATA} /srv/old; mv {folder} {DATA}")
     operator.juju.run("etcd/0", "resume")
     assert_lasts(operator, "saved")
