@@ -22,7 +22,7 @@ from kvbackup.errors import BackupError, BeyondEndError, UnreadableError
 from kvbackup.repository import planning
 from kvbackup.repository.bases import Base
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
-from kvbackup.repository.histories import list_shared
+from kvbackup.repository.histories import list_shared, read_cluster
 from kvbackup.repository.latest import choose_latest
 from kvbackup.repository.planning import Gap, Point
 from kvbackup.repository.repository import NEWEST, Repository, shorten
@@ -72,15 +72,62 @@ class Restorer:
         for gap in self.list_gaps(continued, newest) if newest else ():
             if gap.after < when <= gap.until:
                 raise BackupError(gap.explain(point.second, terms))
-        for one in planning.list_candidates(continued, point, terms):
+        candidates = planning.list_candidates(continued, point, terms)
+        for one in candidates:
             if self.has_changes_of(one, point.second):
                 continue
             # Nothing records when a restore ended a cluster, but a later snapshot tells.
             is_other = newest is not None and newest.cluster != one.base.cluster
             if newest and is_other and self._repository.read_end(one).last_second < point.second:
                 raise BackupError(planning.describe_unchanged(newest, point.second, terms))
+            if not point.snapshot_id:
+                self._demand_no_interlude(continued, one, point.second)
+                self._demand_no_undo(candidates, one, point.second)
             return one
         raise planning.refuse_point(terms)
+
+    def _demand_no_interlude(
+        self, continued: Sequence[Restorable], chosen: Restorable, second: int
+    ) -> None:
+        """Refuse a time at which another cluster took the writes, before its first snapshot."""
+        saved = {
+            one.base.cluster
+            for one in continued
+            if min(one.base.named_at, one.base.made_at) <= format_time(second)
+        }
+        unsaved = [one for one in chosen.order.ends if read_cluster(one) not in saved]
+        if not unsaved or not self._reaches(chosen, second):
+            return
+        written_at = self._find_write_before(chosen, second)
+        for history in unsaved:
+            segments = self._repository.list_segments(history)
+            first = self._repository.read_segment(segments[min(segments)]) if segments else None
+            if first and written_at < format_time(first.header.first_second) < format_time(second):
+                raise BackupError(
+                    f"at {format_time(second)} cluster {read_cluster(history)} took the writes, and had no "
+                    f"snapshot yet: see {self._terms.ranges}. For the cluster before it, name that time "
+                    f"with {self._terms.snapshot.format(chosen.base.snapshot_id)}"
+                )
+
+    def _demand_no_undo(
+        self, candidates: Sequence[Restorable], chosen: Restorable, second: int
+    ) -> None:
+        """Refuse a time between the last write of one cluster and the next write of another."""
+        other = next((one for one in candidates if one.base.cluster != chosen.base.cluster), None)
+        if other and not self._reaches(chosen, second) and self._reaches(other, second):
+            ended, resumed = (
+                self._terms.snapshot.format(one.base.snapshot_id) for one in (chosen, other)
+            )
+            raise BackupError(
+                f"the repository cannot tell which cluster ran at {format_time(second)}. For the one that "
+                f"went on afterwards, name that time with {resumed}. For the one that was given up, name "
+                f"revision {chosen.last_revision} with {ended}"
+            )
+
+    def _reaches(self, found: Restorable, second: int) -> bool:
+        return any(
+            one.second >= second for one in self._read_moments_from(found, found.last_revision)
+        )
 
     def _correct_times(self, continued: list[Restorable], second: int) -> list[Restorable]:
         """Date the first snapshot of each range by the change after it, if its clock was ahead."""

@@ -36,7 +36,7 @@ from raftkv.replica.effects import Persist
 from raftkv.replica.members.membership import bootstrap_hard_state
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.replay import Continuation, follow, write_replayed
-from raftkv.snapshot.restore import RowWriter, import_file
+from raftkv.snapshot.restore import Restored, RowWriter, import_file
 from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkv.values import ClusterId, Member, MemberId
 from raftkvctl.offline.live_keys import count_live_keys
@@ -143,7 +143,7 @@ def restore(
     bump_revision: int = 0,
     continuation: Continuation | None = None,
     seen_revision: int = 0,
-) -> None:
+) -> int:
     """Make a data directory: all rows of the snapshot, a new log with a new cluster's members.
 
     With a continuation, the changes after the snapshot are restored as well.
@@ -151,6 +151,9 @@ def restore(
     With a bump, revisions (and the index of v2) go on that much above the snapshot's, so that no
     client of the former cluster sees them go back; and everything below counts as compacted, so
     that its watches end instead of missing events. See ``choose_bump`` for ``seen_revision``.
+
+    Returns:
+        The revision at which the member starts.
 
     Raises:
         UsageError: contradictory flags, a damaged snapshot, or a directory that exists.
@@ -171,7 +174,9 @@ def restore(
             _checking(path, skip_hash_check=skip_hash_check) as demand_unchanged,
             making_member(target.data_dir, target.log_dir) as new,
         ):
-            _write(partial(fill, scratch=new.directory), new, cluster_id, member_id, members)
+            revision = _write(
+                partial(fill, scratch=new.directory), new, cluster_id, member_id, members
+            )
             if skip_hash_check:
                 _warn_of_omitted_v2(path)
             demand_unchanged()
@@ -179,6 +184,7 @@ def restore(
         raise  # a failed download is no mistake of usage
     except (DamagedDatabaseError, StorageError, ArchiveError) as error:
         raise UsageError(str(error)) from None
+    return revision
 
 
 def _warn_of_omitted_v2(path: Path) -> None:
@@ -346,18 +352,18 @@ class _SummedRows:
 
 
 def _write(
-    fill: Callable[[RowWriter], object],
+    fill: Callable[[RowWriter], Restored],
     new: NewMember,
     founded_id: ClusterId,
     member_id: MemberId,
     members: list[Member],
-) -> None:
+) -> int:
     environment = Environment(new.directory / "store", readahead=True)
     number = schema.encode_number
     index, term, state = founding_state(members)
     try:
         summed = _SummedRows(environment)
-        fill(summed)
+        revision = fill(summed).revision
         cluster_id = restored_cluster_id(founded_id, summed.checksum)
         environment.write_rows(
             [
@@ -382,3 +388,4 @@ def _write(
     )
     create_log(new.make_log_dir(), Metadata(cluster_id, member_id), first)
     sync_directory(new.directory / "store")
+    return revision

@@ -363,7 +363,7 @@ def _snapshot_verify(options: Options, arguments: argparse.Namespace) -> int:
 def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
     del options
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
-    from raftkvctl.past.repositories import find_highest_revision  # noqa: PLC0415
+    from raftkvctl.past.repositories import find_highest_revision, say  # noqa: PLC0415
 
     if arguments.bump_revision < 0 or arguments.mark_compacted != (arguments.bump_revision > 0):
         raise UsageError("--bump-revision needs a number above 0, together with --mark-compacted")
@@ -377,13 +377,18 @@ def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
     )
     restore.check_target(target)  # before a long download
     with _open_source(arguments, target.data_dir) as (database, continuation):
-        restore.restore(
+        revision = restore.restore(
             database,
             target,
             skip_hash_check=arguments.skip_hash_check,
             bump_revision=arguments.bump_revision,
             continuation=continuation,
             seen_revision=find_highest_revision(arguments.file) if arguments.bump_revision else 0,
+        )
+    if arguments.bump_revision and isinstance(arguments.file, str):
+        say(
+            f"The member starts at revision {revision}. If other machines have printed another one, it "
+            "cannot join them: add it to their cluster as a new member instead"
         )
     if continuation:
         print(f"Restored up to revision {continuation.revision}")

@@ -80,11 +80,28 @@ def test_after_an_undone_restore_the_first_cluster_is_the_latest(writer, error_s
 
 
 def test_times_and_revisions_find_the_cluster_that_had_them(writer):
-    writer.undo_a_restore()
-    chosen = [writer.choose(second=NOON + 60 * minute + 1).history for minute in range(1, 6)]
+    first, abandoned = writer.undo_a_restore()
+    chosen = [writer.choose(second=NOON + second).history for second in (61, 121, 181, 240, 301)]
     assert chosen == ["1", "1", "2", "2", "1"]
+    with pytest.raises(
+        BackupError, match=f"cannot tell.*{first}.*revision {BILLION + 54}.*{abandoned}"
+    ):
+        writer.choose(second=NOON + 241)
+    assert writer.choose(second=NOON + 241, snapshot_id=first).history == "1"
     assert writer.choose(second=writer.now_s).history == "1", "just before its first new write"
     assert [writer.choose(revision=one).history for one in (20, BILLION + 20)] == ["1", "2"]
+
+
+def test_a_time_before_a_restored_clusters_first_snapshot_is_refused(writer):
+    first = writer.save(1, 4)
+    writer.archive(1, 5, 9)
+    writer.archive(2, BILLION + 10, BILLION + 12)
+    during_s = writer.now_s + 1
+    writer.save(2, BILLION + 12)
+    writer.archive(1, 10, 30)
+    with pytest.raises(BackupError, match=f"cluster 2 took the writes.*{first}"):
+        writer.choose(second=during_s)
+    assert writer.choose(second=during_s, snapshot_id=first).history == "1"
 
 
 def test_no_other_cluster_fills_a_gap(writer):

@@ -49,9 +49,12 @@ def restored(operator, *source):
     former, other = operator.cluster, Cluster("raftkv", operator.home / f"new-{next(NUMBERS)}")
     other.directory.mkdir()
     bump = (f"--bump-revision={BILLION}", "--mark-compacted")
-    operator.run("snapshot", "restore", *source, "--data-dir", other.directory / "m0", *bump)
+    said = operator.hear(
+        "snapshot", "restore", *source, "--data-dir", other.directory / "m0", *bump
+    )
     with other, other.client() as client:
         operator.cluster, operator.environment["ETCDCTL_ENDPOINTS"] = other, other.endpoints[0]
+        assert (f"starts at revision {client.status().revision}." in said) == ("://" in source[0])
         yield client.status()
     operator.cluster, operator.environment["ETCDCTL_ENDPOINTS"] = former, former.endpoints[0]
 
