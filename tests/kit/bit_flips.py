@@ -75,3 +75,26 @@ def flip(path: Path, bit: int) -> None:
 def misdirect_lookups(path: Path) -> None:
     """Flip one bit in a branch page of the rows, so that lookups miss those behind its last key."""
     flip(path, Parts(path).ranges["rows branch key"][-1].start * 8 + 6)
+
+
+def read_commit_numbers(path: Path) -> dict[int, int]:
+    """Return the numbers of the last two commits, by their offsets in the file."""
+    with path.open("rb") as file:
+        pages = 0, form.read_meta(file.fileno(), 0).page_bytes
+        at = META_BYTES - form.NUMBER.size
+        return {page + at: form.read_meta(file.fileno(), page).number for page in pages}
+
+
+def select_former_commit(path: Path) -> None:
+    """Number the former commit after the last. For every other commit, that is one flipped bit."""
+    at, number = min(read_commit_numbers(path).items(), key=lambda one: one[1])
+    with path.open("r+b") as file:
+        file.seek(at)
+        file.write(form.NUMBER.pack(number + 2))
+
+
+def list_selecting_bits(path: Path) -> set[int]:
+    """Return the bits whose flip exchanges the last two commits, and leaves them consecutive."""
+    numbers = read_commit_numbers(path)
+    both = sum(numbers.values())
+    return {at * 8 + 1 for at, own in numbers.items() if abs((own ^ 2) - (both - own)) == 1}

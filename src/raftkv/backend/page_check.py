@@ -60,6 +60,8 @@ def check_pages(
 
 
 def _read_last_commit(descriptor: int) -> Commit | None:
+    """A flip may exchange the two commits unnoticed. The log repairs that, as after a power cut."""
+
     def read_both() -> tuple[Commit | None, Commit | None]:
         first = form.read_meta(descriptor, 0)
         return first, form.read_meta(descriptor, first.page_bytes if first else mmap.PAGESIZE)

@@ -44,6 +44,7 @@ class Twin:
         self._tables = list(Table)
         self._cursor = b""
         self._uncommitted_bytes = 0
+        self._has_whole_commits = False
         self._due_bytes = 0
         """By how much the rows have grown ahead of the cursor, less what ``keep_up`` has copied."""
 
@@ -109,11 +110,17 @@ class Twin:
         self._environment.write_rows([row for row in rows if self._is_copied(row[0], row[1])])
 
     def commit(self) -> None:
-        """Make the copy durable: together with the original's commit it is the same state."""
+        """Make the copy durable: together with the original's commit it is the same state.
+
+        The first call commits twice. One flipped bit can make LMDB open the former commit, and a partial
+        copy would pass for a whole store: it has the applied index, so the log would add nothing.
+        """
         with closing(self._original.view()) as view:
             checksums = view.get(Table.META, schema.META_CHECKSUMS)
-        self._environment.write_rows([(Table.META, schema.META_CHECKSUMS, checksums)])
-        self._environment.commit()
+        for _ in range(1 if self._has_whole_commits else 2):
+            self._environment.write_rows([(Table.META, schema.META_CHECKSUMS, checksums)])
+            self._environment.commit()
+        self._has_whole_commits = True
 
     def close(self) -> None:
         """Close the copy; its files stay."""

@@ -16,7 +16,7 @@ from raftkv.backend.schema import Table
 from raftkv.backend.twin import Twin
 from raftkv.snapshot.between_members import spool_file, spool_pages, unpack_file
 from raftkv.snapshot.export import reading
-from tests.kit.bit_flips import Parts, flip, misdirect_lookups
+from tests.kit.bit_flips import Parts, flip, misdirect_lookups, select_former_commit
 from tests.kit.sweeps import SWEEP
 
 number = schema.encode_number
@@ -73,6 +73,20 @@ def test_a_defragmentation_does_not_pass_over_them(store, monkeypatch):
 
         with pytest.raises(CorruptionError, match="lookup"):
             copy()
+
+
+def test_the_former_commit_of_a_defragmented_store_is_whole(store, monkeypatch):
+    """A partial copy has the applied index of the whole one, so the log would not complete it."""
+    monkeypatch.setattr(limits, "SLICE_ROWS", 30)
+    monkeypatch.setattr(limits, "COMMIT_EVERY_BYTES", 20_000)
+    with closing(Environment(store)) as original, closing(Twin(original, store / "twin")) as twin:
+        while not twin.is_complete:
+            twin.copy_slice()
+        twin.commit()
+    select_former_commit(store / "twin/data.mdb")
+    with reading(store / "twin") as view:
+        check_everything(store / "twin", view)
+        assert list(view.scan(Table.ROWS)) == ROWS
 
 
 def churn(environment, chance, commits):

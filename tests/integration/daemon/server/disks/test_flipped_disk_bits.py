@@ -12,6 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from etcdwire import messages as m
+from kvbackup.key_digests import digest_keys
+from raftkv.backend import limits
 from raftkv.backend.checking import check_everything
 from raftkv.backend.errors import CorruptionError, StorageError
 from raftkv.backend.key_index import read_state, scan_entries
@@ -20,7 +22,7 @@ from raftkv.backend.schema import LOCAL_META, META_FORMAT, REPLICATED, TABLE_NAM
 from raftkv.snapshot.export import reading
 from tests.integration.daemon.server.disks.test_damage import store_of
 from tests.integration.daemon.server.disks.test_lost_disks import read_reason
-from tests.kit.bit_flips import Parts, flip
+from tests.kit.bit_flips import Parts, flip, list_selecting_bits, select_former_commit
 from tests.kit.servers import Cluster
 from tests.kit.sweeps import IS_LONG, SWEEP
 from tests.kit.waiting import wait_for
@@ -143,6 +145,8 @@ def test_a_store_that_passes_its_checks_finds_every_row(tmp_path, monkeypatch):
     rows = [row for row in rows if row[1] not in {*LOCAL_META, META_FORMAT}]
     for part in sorted(parts.ranges) * 5 * SWEEP:
         bit = parts.draw_bit(part, chance)
+        if bit in list_selecting_bits(store / "data.mdb"):
+            continue  # a valid store, as after a power cut: the next test adds its log
         flip(store / "data.mdb", bit)
         try:
             check_pages(store, skipped=LARGE_TABLES)
@@ -154,3 +158,22 @@ def test_a_store_that_passes_its_checks_finds_every_row(tmp_path, monkeypatch):
             if not isinstance(error, CorruptionError) and "newer version" not in str(error):
                 pytest.fail(f"{part}, bit {bit}: {error}")
         flip(store / "data.mdb", bit)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("last", ["put", "defragment", "stop"])
+def test_a_store_that_opens_at_its_former_commit_loses_no_write(tmp_path, last):
+    with Cluster("raftkv", tmp_path, may_fail=True) as cluster:
+        (member,) = cluster.members
+        with cluster.client() as client:
+            for key in KEYS[: limits.COMMIT_EVERY_BYTES * 3 // 2 >> 20]:
+                revision = client.put(key, bytes(1 << 20))
+            client.compact(revision, physical=True)  # which waits for a commit
+            expected = digest_keys(client, 0)
+            if last == "defragment":
+                client.defragment()
+        member.stop() if last == "stop" else member.kill()
+        select_former_commit(store_of(member) / "data.mdb")
+        assert start_checked(member, is_large=False), member.log.read_text()
+        with cluster.client() as client:
+            assert digest_keys(client, 0) == expected
