@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+import signal
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from etcdwire import messages as m
 from kvclient import Client
 from tests.integration.daemon.replica.test_versions import hash_at
 from tests.integration.daemon.snapshot.test_restore import put_v2, read_v2
@@ -17,7 +19,7 @@ from tests.kit.waiting import wait_for
 
 MIB = 1 << 20
 ENTRIES_KEPT = 1000
-OVERWRITTEN = 60
+OVERWRITTEN = 12
 """Times 2 MB: beyond 256 MiB the log is not held for a member that fetches, it begins anew."""
 
 
@@ -99,6 +101,9 @@ def test_a_slow_transfer_does_not_make_the_file_grow(tmp_path: Path) -> None:
             written += 1
             for number in range(100):
                 put_v2(leader, f"n{number}", value=f"{written}{'x' * 20_000}")
+            # Commits of equal sizes need equal room, however slow the disk is.
+            with cluster.client([leader.client_url]) as client:
+                client.call(b"/etcdserverpb.Maintenance/Hash", m.HashRequest(), m.HashResponse)
 
         def is_steady() -> bool:
             before = store.stat().st_size
@@ -107,12 +112,15 @@ def test_a_slow_transfer_does_not_make_the_file_grow(tmp_path: Path) -> None:
             return store.stat().st_size == before
 
         wait_for(is_steady, 60, "overwriting needs no new room")
-        before, warm = store.stat().st_size, written
+        before = store.stat().st_size
         behind.start()
         wait_for(lambda: received_bytes(cluster, behind) > 0, 30, "it has begun")
-        while incoming(cluster, behind) and written < warm + OVERWRITTEN:
+        assert behind.process is not None
+        behind.process.send_signal(signal.SIGSTOP)  # so that the transfer outlasts the writes
+        for _ in range(OVERWRITTEN):
             overwrite()
-        assert written > warm + 5, "the transfer was too short to tell anything"
+        assert incoming(cluster, behind), "the transfer was too short to tell anything"
+        behind.process.send_signal(signal.SIGCONT)
         wait_for(lambda: not incoming(cluster, behind), 60, "all of it has come")
         cluster.wait_healthy()
         assert store.stat().st_size <= before * 1.1
