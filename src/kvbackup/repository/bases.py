@@ -34,6 +34,11 @@ class Base:
         return format_time(second) if second else self.made_at
 
     @property
+    def earliest_at(self) -> str:
+        """The earlier of both times: either clock may be ahead."""
+        return min(self.made_at, self.named_at)
+
+    @property
     def taken_by(self) -> str:
         """The later of both times, for where no change bears one out: either clock may be behind."""
         return max(self.made_at, self.named_at)

@@ -91,9 +91,7 @@ class Restorer:
     ) -> None:
         """Refuse a time at which another cluster took the writes, before its first snapshot."""
         saved = {
-            one.base.cluster
-            for one in continued
-            if min(one.base.named_at, one.base.made_at) <= format_time(second)
+            one.base.cluster for one in continued if one.base.earliest_at <= format_time(second)
         }
         unsaved = [one for one in chosen.order.ends if read_cluster(one) not in saved]
         if not unsaved or not self._reaches(chosen, second):
@@ -134,7 +132,7 @@ class Restorer:
         corrected = {}
         for one in {(one.history, one.last_revision): one for one in continued}.values():
             base = one.base
-            if min(base.named_at, base.made_at) > format_time(second):
+            if base.earliest_at > format_time(second):
                 later = self._read_moments_from(one, base.last_revision + 1)
                 if later and later[0].second <= second:
                     corrected[base] = replace(base, made_at=format_time(later[0].second))
@@ -144,7 +142,7 @@ class Restorer:
         """Put the cluster first that was written last before a time. Undone restores alternate them."""
         before: dict[str, Restorable] = {}
         for one in continued:
-            is_before = min(one.base.named_at, one.base.made_at) <= format_time(second)
+            is_before = one.base.earliest_at <= format_time(second)
             if is_before and one.was_present_at(second):
                 before.setdefault(one.base.cluster, one)
         if len(before) <= 1:
