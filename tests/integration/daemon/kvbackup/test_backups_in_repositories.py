@@ -27,7 +27,7 @@ from raftkvctl.past.backup_flags import add_get_flags
 from raftkvctl.past.backup_keys import read_range
 from tests.integration.daemon.kvbackup.test_archive import wait_for_another_second
 from tests.kit.bucket_server import serve_bucket, serve_other
-from tests.kit.releases import unpack_release
+from tests.kit.releases import RELEASES, unpack_release
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
 
@@ -35,17 +35,17 @@ KEY = "a key of 16 or more"
 BUMP = ("--bump-revision=1000", "--mark-compacted")
 NUMBERS = count()
 RELEASED_CHARM = """
-import os, sys, threading
+import os, sys, threading, time
 from pathlib import Path
-from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archiver import Archiver
-from etcd_charm.workload.archives.store import ArchiveStore
-from etcd_charm.workload.backups.object_store import ObjectStore
-from etcd_charm.workload.backups.snapshots import pack_snapshot
-from etcd_charm.workload.engines.interface import Archiving
-from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.archiver import ArchiveStore, Archiving, ObjectStore, Paths, host
+if is_early := host.__name__ == "etcd_charm.workload.host":
+    from etcd_charm.cluster.buckets import Bucket, format_place
+    from etcd_charm.workload.snapshots import pack_snapshot
+else:
+    from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
+    from etcd_charm.workload.backups.snapshots import pack_snapshot
 from kvclient import Client
 host.change_owner = lambda *_: None
 host.write_file = lambda path, text, **_: Path(path).write_text(text)
@@ -56,18 +56,35 @@ bucket = Bucket("backups", *map(os.environ.get, names), path)
 store = ObjectStore(bucket)
 archive = ArchiveStore(store, folder, key)
 if sys.argv[5] == "list":
-    print(max(one.last_revision for one in archive.list_restorable() if archive.has_key(one)))
+    found = [one for one in archive.list_restorable() if is_early or archive.has_key(one)]
+    print(max(one.last_revision for one in found))
     sys.exit()
 with Client([url]) as client:
     revision = client.put("by/release", "before the snapshot")
-    packed = pack_snapshot(client.snapshot, home, None, home)
+    packed = pack_snapshot(client.snapshot, home, None, *([] if is_early else [home]))
     place = format_place(client.status().cluster_id, revision, revision)
 store.put(packed.path, f"{folder}/scheduled", key, place)
 order = Archiving(bucket, folder, key, 1, 7, (url,))
 archiver = Archiver(order, archive, home, Admin(Paths(charm=home, root=home)))
 threading.Thread(target=archiver.run).start()
+if is_early:  # its archive begins with the next change
+    while archiver._following is None:
+        time.sleep(0.02)
+    with Client([url]) as client:
+        client.put("by/release", "the first change")
 sys.stdin.read()
 archiver.stop()
+"""
+FIRST_CHARM = """
+import sys
+from pathlib import Path
+from etcd_charm.workload import host, snapshots
+from kvclient import Client
+
+host.change_owner = lambda *_: None
+with Client(sys.argv[1:]) as client:
+    client.put(b"by/release", b"before the snapshot")
+    print(snapshots.pack_snapshot(client.snapshot, Path.home(), None).path)
 """
 EARLY_CHARM = """
 import os, sys
@@ -389,10 +406,9 @@ def test_the_changes_just_after_a_rotation_need_both_keys(operator):
 
 
 @pytest.mark.long
-def test_a_repository_of_release_0_3_restores_and_continues(operator, tmp_path):
-    if not unpack_release("50802e05", tmp_path, "src"):
-        pytest.skip("needs commit 50802e05: use a full clone")
-    released = str(tmp_path / "src")
+@pytest.mark.parametrize("commit", RELEASES[RELEASES.index("50802e05") :])
+def test_the_repository_of_a_release_restores_and_continues(operator, release):
+    released = release["PYTHONPATH"]
     for writer, reader in ((released, SOURCES), (SOURCES, released)):
         operator.environment["PYTHONPATH"] = writer
         with operator.archiving():
@@ -431,14 +447,15 @@ def test_get_answers_from_a_snapshot_as_the_member_did(tmp_path, monkeypatch):
             read_range(arguments, request)
 
 
-@pytest.fixture(params=["a9408a65", "6cec0a17"])
-def release(request, tmp_path):
-    if not unpack_release(request.param, tmp_path, "src"):
-        pytest.skip(f"needs commit {request.param}: use a full clone")
+@pytest.fixture
+def release(commit, tmp_path):
+    if not unpack_release(commit, tmp_path, "src"):
+        pytest.skip(f"needs commit {commit}: use a full clone")
     return {"PYTHONPATH": str(tmp_path / "src")}
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("commit", ["47ef7f05", "a9408a65", "6cec0a17"])
 def test_the_bucket_of_a_released_charm_restores_and_continues(operator, release):
     if not operator.url.startswith("s3:"):
         pytest.skip("the charm writes only to S3")
@@ -460,6 +477,7 @@ def test_the_bucket_of_a_released_charm_restores_and_continues(operator, release
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("commit", RELEASES[RELEASES.index("47ef7f05") :])
 def test_the_plain_folder_of_a_release_restores_and_continues(release, tmp_path_factory):
     home = tmp_path_factory.mktemp("home")
     with Cluster("raftkv", tmp_path_factory.mktemp("cluster")) as cluster:
@@ -469,7 +487,7 @@ def test_the_plain_folder_of_a_release_restores_and_continues(release, tmp_path_
             with operator.start("archive", "changes", "--age=1s", **variables) as process:
                 if not variables:  # the operator has a key, which a plain folder does not use
                     assert "is not encrypted" in process.stderr.readline()
-                assert "Archiving changes" in process.stderr.readline()
+                assert any("Archiving changes" in line for line in process.stderr)
                 with cluster.client() as client:
                     last = client.put("a", str(next(NUMBERS)))
                 name = f"changes/*{last}.changes"
@@ -500,3 +518,13 @@ def test_the_snapshots_of_the_first_buckets_restore_and_continue(operator, commi
         assert theirs in operator.hear("snapshot", "save", operator.url, "--keep=1")
         last = operator.archive("by/us", "later")
     assert operator.restore(operator.url) == operator.digest(last)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", RELEASES[:1])
+def test_a_snapshot_of_the_release_without_buckets_restores(release, tmp_path):
+    with Cluster("raftkv", tmp_path, sources=release["PYTHONPATH"]) as cluster:
+        operator = Operator((f"file://{tmp_path}", {}), cluster, tmp_path)
+        command = [sys.executable, "-c", FIRST_CHARM, *cluster.endpoints]
+        path = subprocess.check_output(command, env=operator.environment | release, text=True)
+        assert operator.restore(path.strip()) == operator.digest(0)
