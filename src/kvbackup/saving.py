@@ -6,16 +6,22 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from etcdwire.changes.rows import is_of_no_key, key_of
+from etcdwire.messages import KeyValue
+from etcdwire.protobuf import decode
 from kvbackup import snapshot_files
-from kvbackup.errors import BackupError
+from kvbackup.errors import BackupError, ColdError, DeniedError
 from kvbackup.repository import layout
 from kvbackup.repository.histories import make_branch, name_history
 from kvbackup.repository.layout import Kind
+from kvbackup.repository.lineage import Lineage, is_fork
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention
-from kvclient import Client, Unavailable
+from kvclient import Client, KvClientError, Unavailable
 from kvclient.archive.chain import find_end
 from kvclient.archive.following import look_at_any
+from kvclient.archive.histories import Relation
+from kvclient.archive.recognition import KEYS_MAX, compare_keys
 
 
 def save_snapshot(
@@ -24,10 +30,12 @@ def save_snapshot(
     scratch: Path,
     retention: Retention | None,
     say: Callable[[str], None] = lambda _: None,
+    trace: Callable[[Client], Lineage | None] = lambda _: None,
 ) -> tuple[str, bool]:
     """Save a snapshot. With a retention it counts as scheduled, and what has expired is deleted.
 
     ``scratch`` needs room for the database and its packed copy. ``say`` hears of each deletion.
+    With ``read_lineage`` as ``trace``, it also notices a fork whose revision is not behind.
 
     Returns:
         The snapshot's ID, and whether archived changes can continue it. They cannot if the member has no
@@ -43,14 +51,16 @@ def save_snapshot(
 
         client.snapshot(write)
     last = _look(client)[1] if first else 0
-    branch = _choose_branch(client, repository, cluster_id) if last else ""
+    lineage = trace(client) if last else None
+    branch = _choose_branch(client, repository, cluster_id, lineage, say) if last else ""
     place = layout.format_place(cluster_id, first, last, branch) if last else ""
     kind = Kind.MANUAL if retention is None else Kind.SCHEDULED
     with (scratch / "packed").open("w+b") as packed:
         snapshot_files.pack(snapshot_files.SnapshotContent(database), packed, repository.meter)
         database.unlink()
         packed.seek(0)
-        snapshot_id = repository.add_snapshot(repository.choose_name(second), packed, kind, place)
+        name = repository.choose_name(second)
+        snapshot_id = repository.add_snapshot(name, packed, kind, place, lineage)
     if retention is not None and place:
         prune(repository, snapshot_id, name_history(cluster_id, branch), retention, say)
     return snapshot_id, bool(place)
@@ -76,17 +86,51 @@ def prune(
         say(f"Deleted {count:,} of the segments in {show(folder)}")
 
 
-def _choose_branch(client: Client, repository: Repository, cluster_id: int) -> str:
-    """Return the cluster's branch. It begins a new one if it is behind its own backups."""
+def _choose_branch(
+    client: Client,
+    repository: Repository,
+    cluster_id: int,
+    lineage: Lineage | None,
+    say: Callable[[str], None],
+) -> str:
+    """Return the cluster's branch. It begins a new one if it may lack writes that its backups have."""
     branch = repository.find_branch(cluster_id)
     history = name_history(cluster_id, branch)
-    stored = max(
-        repository.find_snapshot_revision(history), find_end(repository.list_segments(history))
-    )
-    if 0 < _look(client)[1] < stored:  # in this order, because an archiver may be uploading
+    saved = repository.find_snapshot_revision(history)
+    archived = find_end(repository.list_segments(history))
+    # The look comes last, because an archiver may be uploading.
+    has_left = 0 < _look(client)[1] < max(saved, archived)
+    if lineage and not has_left:
+        keys = _compare_archive(client, repository, history, archived)
+        has_keys = keys is Relation.SAME and archived >= saved
+        has_left = keys is Relation.FORKED or is_fork(
+            repository.find_lineage(history), lineage, has_archived_keys=has_keys
+        )
+    if has_left:
         branch = make_branch(branch, int(time.time()), 0)
         repository.begin(name_history(cluster_id, branch))
+        say(
+            "The cluster may lack writes that its backups have, so this snapshot begins a new "
+            "history: if an archiver is running, restart it"
+        )
     return branch
+
+
+def _compare_archive(client: Client, repository: Repository, history: str, end: int) -> Relation:
+    """Compare the keys of the last archived revision with the cluster's."""
+    with suppress(ColdError, DeniedError, KvClientError):
+        keys = {
+            key_of(row): None if number & 1 else decode(KeyValue, row)
+            for number, row in repository.read_newest(history, end)[-KEYS_MAX:]
+            if not is_of_no_key(row)
+        }
+        return compare_keys(client, end, keys)
+    return Relation.UNKNOWN
+
+
+def read_lineage(client: Client) -> Lineage:
+    voters = frozenset(one.member_id for one in client.member_list() if not one.is_learner)
+    return Lineage(client.status().raft_term, voters)
 
 
 def _look(client: Client) -> tuple[int, int]:

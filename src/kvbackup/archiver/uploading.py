@@ -196,6 +196,16 @@ class Archiver:
         """
         self._upload()
 
+    def catch_up(self) -> None:
+        """Archive up to the cluster's present revision, instead of ``run``. See ``Following.catch_up``."""
+        self._is_over.set()  # no thread makes room in the spool, so nothing may wait for it
+        try:
+            with self._connect(self._options.urls) as client:
+                self._begin(client, *look_at_any(client)[:2]).catch_up()
+        finally:
+            self._is_over.clear()
+            self._upload()
+
     def _serve(self) -> None:
         pause_s = PAUSE_S
         while not self._is_over.is_set():

@@ -33,6 +33,8 @@ ORIGIN: Final = "origin"
 """Metadata: see ``format_origin``. Releases before 0.4 neither write nor read it."""
 SEQUENCE: Final = "sequence-v1"
 """Metadata of a snapshot whose name sorts before an earlier one's: see ``Base.sequence``."""
+LINEAGE: Final = "lineage-v1"
+"""Metadata: see ``lineage``. Releases before 0.5 neither write nor read it."""
 _STAMP: Final = "%Y-%m-%d-%H.%M.%S"
 _DATED: Final = re.compile(SNAPSHOT_PREFIX + r"(\d{4}(?:-\d\d){3}(?:\.\d\d){2})\.tar\.gz")
 

@@ -45,6 +45,7 @@ from kvbackup.repository.histories import (
 )
 from kvbackup.repository.inventory import Inventory, make_inventory, read_snapshots
 from kvbackup.repository.layout import BEGUN, CHANGES, CHECKSUM, ORIGIN, PLACE, SEQUENCE, Kind
+from kvbackup.repository.lineage import Lineage, format_lineage, parse_lineage
 from kvbackup.repository.order import LastWrite
 from kvbackup.repository.ownership import (
     Survey,
@@ -130,6 +131,13 @@ class Repository:
         own = (one.base.revision for one in self.list_continued() if one.history == history)
         return max(own, default=0)
 
+    def find_lineage(self, history: str) -> Lineage | None:
+        """Return the latest one that a history's own snapshots record."""
+        own = (one for one in self._take_inventory(NEWEST).bases if one.history == history)
+        read = self._storage.read_metadata
+        found = (parse_lineage(read(one.snapshot_id).get(layout.LINEAGE, "")) for one in own)
+        return next(filter(None, found), None)
+
     def claim(self, history: str, revision: int) -> None:
         """Record that a history is the current one. Its cluster is running, and has this revision."""
         if history != self._claimed or next(iter(self._records.read_order()), history) != history:
@@ -180,11 +188,20 @@ class Repository:
             second += 1
         return layout.name_snapshot(second)
 
-    def add_snapshot(self, name: str, stream: IO[bytes], kind: Kind, place: str = "") -> str:
+    def add_snapshot(
+        self,
+        name: str,
+        stream: IO[bytes],
+        kind: Kind,
+        place: str = "",
+        lineage: Lineage | None = None,
+    ) -> str:
         """Upload a packed snapshot and return its ID. See ``layout.format_place``."""
         snapshot_id = layout.join(self.folder, kind.value, name) + self._storage.suffix
         metadata = {PLACE: place} if place else {}
         metadata[ORIGIN] = layout.format_origin(self.folder, kind)
+        if lineage:
+            metadata[layout.LINEAGE] = format_lineage(lineage)
         self.demand_current_key()
         if place:
             metadata |= self._announce(name, place.partition("/")[0])

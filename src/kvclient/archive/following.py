@@ -47,6 +47,8 @@ REASONS_MAX: Final = 16
 """Of one outage, that are not told again: each endpoint may have its own."""
 LOOK_S: Final = 0.5
 """Between two looks at the cluster: they date changes, and show that it was restored."""
+CATCH_UP_S: Final = 15.0
+"""For the last changes at a stop. Supervisors commonly kill a process after 30 seconds."""
 NAMESPACE: Final = (
     "this proxy has a namespace, so its keys do not fit the cluster's snapshots: name the members in "
     "--endpoints"
@@ -206,6 +208,8 @@ class Following:
         self._due = Due()
         self._stall = Stall()
         self._refusals = 0
+        self._goal = 0
+        """The revision at which ``catch_up`` ends."""
         self._tally: Tally | None = None
 
     def stop(self) -> None:
@@ -245,6 +249,30 @@ class Following:
             raise
         finally:
             self._finish()
+
+    def catch_up(self) -> None:
+        """Archive up to the cluster's present revision, instead of ``run`` or after it.
+
+        Raises:
+            ArchiveError: that takes too long, or as in ``run``.
+            KvClientError: as in ``run``.
+        """
+        self._goal = look_at_any(self._client)[1].revision
+        if self._collector.next_revision > self._goal:
+            return
+        self._is_over.clear()
+        timer = threading.Timer(CATCH_UP_S, self.stop)
+        timer.start()
+        try:
+            with contextlib.suppress(Unavailable):
+                self.run()
+        finally:
+            timer.cancel()
+        if self._collector.next_revision <= self._goal:
+            raise ArchiveError(
+                f"revisions {self._collector.next_revision} to {self._goal} are not archived: "
+                "run the command again"
+            )
 
     def _explain(self, error: Unavailable) -> None:
         if error.message not in self._reasons:
@@ -371,6 +399,8 @@ class Following:
         self._collector.take(rows, leases, came_s, second)
         if self._tally is not None:
             self._tally.add(rows)
+        if 0 < self._goal < self._collector.next_revision:
+            self.stop()
         self._note_kept()
 
     def _note_kept(self) -> None:

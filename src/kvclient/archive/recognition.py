@@ -6,7 +6,7 @@ cluster that was restored and written again. The keys that were written before i
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +16,7 @@ from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
 from etcdwire.protobuf import decode
 from kvclient.archive.errors import is_passing
 from kvclient.archive.folder import list_spans, read_file
-from kvclient.archive.histories import Evidence, compare_histories
+from kvclient.archive.histories import Evidence, Relation, compare_histories
 from kvclient.errors import RequestError
 
 if TYPE_CHECKING:
@@ -74,15 +74,21 @@ def has_other_keys(
         Unavailable: the cluster does not answer.
         RequestError: it refuses for the moment.
     """
-    last, keys = read_newest_keys(folder, is_wanted, until)
+    return compare_keys(client, *read_newest_keys(folder, is_wanted, until)) is Relation.FORKED
+
+
+def compare_keys(client: Client, last: int, keys: Mapping[bytes, m.KeyValue | None]) -> Relation:
+    """Compare archived keys with the cluster's at a revision. Raises as ``has_other_keys`` does."""
     for key, row in keys.items():
         try:
             found = client.range(m.RangeRequest(key, revision=last)).kvs
         except RequestError as error:
             if is_passing(error):
                 raise
-            return False  # compacted, retired or not allowed: who reads on hears of that
+            return (
+                Relation.UNKNOWN
+            )  # compacted, retired or not allowed: who reads on hears of that
         archived = Evidence(revision=last, content=[row] if row else [])
         if compare_histories(archived, Evidence(content=found)).is_forked:
-            return True
-    return False
+            return Relation.FORKED
+    return Relation.SAME if keys else Relation.UNKNOWN

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import sys
+from contextlib import suppress
 from itertools import pairwise, zip_longest
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from etcdwire.changes.segments import Span
 from etcdwire.data_classes import changeable
 from kvbackup.archiver import plain_folder
 from kvbackup.errors import BackupError
+from kvclient import Unavailable
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import list_spans
 from kvclient.archive.following import Following
@@ -76,6 +78,16 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         raise UsageError(f"--age={arguments.age} is too short: the least is 1s")
     if arguments.rev < 0:
         raise UsageError(f"--rev={arguments.rev} is negative")
+    raise_signals()
+    try:
+        return _run(options, arguments, age_s)
+    except Interrupted:
+        _say("Warning: stopped before archiving began")
+        raise
+
+
+def _run(options: Options, arguments: argparse.Namespace, age_s: float) -> int:
+    folder: Path | str = arguments.folder
     metrics = _Metrics(arguments.metrics_file)
     if isinstance(folder, str):
         from raftkvctl.past import repository_commands  # noqa: PLC0415 - takes a while
@@ -83,7 +95,6 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         return repository_commands.archive(options, arguments, age_s, metrics.write)
     warn_of_unused_key(folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    raise_signals()
     with connect(options) as client:
         try:
             collector = plain_folder.resume(client, folder, arguments.rev)
@@ -104,8 +115,10 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         signals = stop_on_signals(following.stop)
         _say(f"Archiving changes from revision {collector.next_revision} on in {folder}")
         following.run()
+        with suppress(Unavailable):  # the next line says where the archive ends
+            following.catch_up()
         _say(f"Archived up to revision {collector.next_revision - 1}")
-    raise Interrupted(signals[0])
+    return Interrupted(signals[0]).exit_code
 
 
 @changeable

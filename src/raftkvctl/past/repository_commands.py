@@ -10,11 +10,13 @@ from pathlib import Path
 
 from kvbackup.archiver.report import read_report
 from kvbackup.archiver.uploading import Archiver, ArchiverOptions
+from kvbackup.errors import BackupError
 from kvbackup.repository.ranges import describe_ranges
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention, parse_window
-from kvbackup.saving import save_snapshot
-from kvclient import Client
+from kvbackup.saving import read_lineage, save_snapshot
+from kvclient import Client, Unavailable
+from kvclient.archive.errors import DivergedError
 from kvclient.archive.following import NAMESPACE, look_at_any
 from kvclient.archive.proxies import has_namespace
 from raftkvctl import printing
@@ -62,7 +64,9 @@ def save(options: Options, arguments: argparse.Namespace) -> int:
     with connect(options) as client, tempfile.TemporaryDirectory(prefix="raftkvctl-") as scratch:
         client.status()  # a wrong endpoint must not retire the running archiver's key
         repository.adopt_key(is_new=arguments.new_key)
-        snapshot_id, has_place = save_snapshot(client, repository, Path(scratch), retention, say)
+        snapshot_id, has_place = save_snapshot(
+            client, repository, Path(scratch), retention, say, read_lineage
+        )
     if not has_place:
         say("Warning: the member has no quorum, so archived changes do not continue this snapshot")
     print(f"Snapshot saved at {root}{snapshot_id}")
@@ -98,7 +102,6 @@ def archive(
     ``show`` gets the revisions between which no change is missing, and until when that is so.
     """
     repository, _ = repositories.open_for_writing(arguments.folder, arguments)
-    raise_signals()
     with connect(options) as client:
         cluster_id, _, _ = look_at_any(client)
         if has_namespace(client):
@@ -107,14 +110,12 @@ def archive(
     wanted = ArchiverOptions(
         options.endpoints, age_s, branch=repository.find_branch(cluster_id), shares_disk=False
     )
-    say(f"Archiving changes in {arguments.folder}")
     with tempfile.TemporaryDirectory(prefix="raftkvctl-") as home:
         supervisor = _Supervisor(options, repository, Path(home), show)
         signals = stop_on_signals(supervisor.stop)
+        say(f"Archiving changes in {arguments.folder}")
         supervisor.run(wanted)
-    if not signals:
-        return EXIT_ERROR
-    raise Interrupted(signals[0])
+    return Interrupted(signals[0]).exit_code if signals else EXIT_ERROR
 
 
 class _Supervisor:
@@ -148,6 +149,18 @@ class _Supervisor:
             branch = self._repository.choose_next_branch(archiver.cluster_id, wanted.branch)
             wanted = replace(wanted, branch=branch)
         self._make(replace(wanted, collects=False)).flush()
+        if self._is_stopped:
+            self._archiver = self._make(wanted)
+            try:
+                self._archiver.catch_up()
+            except Unavailable as error:
+                say(
+                    f"Warning: the cluster does not answer, so the last changes may be missing: {error}"
+                )
+            except DivergedError as error:
+                raise BackupError(
+                    "the cluster has left its history, and its last changes are not archived: save a snapshot"
+                ) from error
 
     def _make(self, wanted: ArchiverOptions) -> Archiver:
         def show(second: int) -> None:

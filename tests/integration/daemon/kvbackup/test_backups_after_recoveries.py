@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -139,6 +140,78 @@ def test_verify_fails_until_a_forced_survivor_has_a_snapshot(operator, tmp_path)
             assert "the current history has no snapshot" in errors
             operator.run("snapshot", "save", operator.url)
     assert operator.restore(operator.url) == operator.digest(0)
+
+
+def switch_data(cluster, aside, wanted, *flags):
+    """Start the only member on another copy of its directory."""
+    (member,) = cluster.members
+    member.stop()
+    data, arguments = cluster.directory / member.name, member.arguments
+    data.rename(aside)
+    shutil.copytree(wanted, data)
+    member.arguments = [*arguments, *flags]
+    cluster.start_members()
+    member.arguments = arguments
+
+
+def write_and_prune(operator, value, count):
+    """Return the new snapshot's URL. A compaction leaves no earlier revision to compare."""
+    with operator.cluster.client() as client:
+        client.compact(max(client.put("a", value) for _ in range(count)))
+    return operator.run("snapshot", "save", operator.url, "--keep=1").split()[-1]
+
+
+def test_pruning_keeps_both_sides_of_a_forced_start(operator, tmp_path):
+    cluster, stale, majority = operator.cluster, tmp_path / "stale", tmp_path / "majority"
+    switch_data(cluster, stale, stale)
+    first = write_and_prune(operator, "majority", 2)
+    switch_data(cluster, majority, stale, "--force-new-cluster")
+    survivor, forced = write_and_prune(operator, "survivor", 4), operator.digest(0)
+    switch_data(cluster, tmp_path / "survivor", majority)
+    for _ in range(2):
+        last = write_and_prune(operator, "majority again", 4)
+    assert operator.restore(survivor) == forced
+    kept = [one.name.rpartition("/")[2] for one in operator.repository.list_snapshots()]
+    assert kept == [one.rpartition("/")[2] for one in (last, survivor, first)]
+    assert operator.restore(operator.url) == operator.digest(0)
+
+
+def test_archived_changes_show_whether_a_cluster_has_left_its_history(operator, tmp_path):
+    cluster, copy = operator.cluster, tmp_path / "copy"
+    save = ("snapshot", "save", operator.url, "--keep=1")
+    save_and_archive(operator, "shared")
+    switch_data(cluster, tmp_path / "whole", tmp_path / "whole", "--force-new-cluster")
+    assert "new history" not in operator.hear(*save)
+    switch_data(cluster, copy, copy)
+    with operator.archiving():
+        lost = operator.archive("a", "rolled back")
+    switch_data(cluster, tmp_path / "lost", copy)
+    with cluster.client() as client:
+        assert [client.put("a", "other") for _ in range(2)] == [lost, lost + 1]
+    assert "new history" in operator.hear(*save)
+    assert lost in operator.list_segments()
+
+
+@pytest.mark.parametrize("is_plain", [False, True], ids=["repository", "plain"])
+def test_an_archiver_that_is_stopped_at_once_takes_its_backlog(operator, is_plain):
+    saved = "saved.db" if is_plain else operator.url
+    operator.run("snapshot", "save", saved)
+    with operator.cluster.client() as client:
+        last = max(client.put(f"k{number}", "value") for number in range(50))
+    with operator.start("archive", *(("changes", "--rev=2") if is_plain else (saved,))) as process:
+        assert any("Archiving changes" in line for line in process.stderr)
+        process.terminate()
+        assert process.wait(60) == 128 + signal.SIGTERM
+    assert operator.restore(saved, *["--changes=changes"] * is_plain) == operator.digest(last)
+
+
+def test_an_archiver_that_stops_without_its_cluster_warns(operator):
+    with operator.start("archive", operator.url) as process:
+        assert any("Archiving changes" in line for line in process.stderr)
+        operator.cluster.kill()
+        process.terminate()
+        assert "the last changes may be missing" in process.stderr.read()
+    assert process.returncode == 128 + signal.SIGTERM
 
 
 def test_an_archiver_stops_when_its_key_is_retired(operator):

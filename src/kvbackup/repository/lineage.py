@@ -1,0 +1,43 @@
+"""Decides whether a cluster has left the history of its backups. Pure.
+
+After ``--force-new-cluster``, the survivor and the former majority have one ID and use the same
+revisions. A compaction removes the keys that would tell them apart, so each snapshot records its Raft
+term and voters. A doubt counts as a fork: that only keeps one more snapshot.
+"""
+
+import re
+from typing import Final, NamedTuple
+
+TERMS_MAX: Final = 500_000
+"""Between two snapshots of one history. A forced start of `raftkvd` adds twice as many."""
+_TEXT: Final = re.compile(r"([0-9]{1,20})((?:/[0-9a-f]{1,16})+)")
+
+
+class Lineage(NamedTuple):
+    """The term and the voters of a cluster at one moment."""
+
+    term: int
+    voters: frozenset[int]
+
+
+def format_lineage(lineage: Lineage) -> str:
+    return "/".join([str(lineage.term), *(f"{one:x}" for one in sorted(lineage.voters))])
+
+
+def parse_lineage(text: str) -> Lineage | None:
+    if match := _TEXT.fullmatch(text):
+        return Lineage(int(match[1]), frozenset(int(one, 16) for one in match[2].split("/")[1:]))
+    return None
+
+
+def is_fork(saved: Lineage | None, present: Lineage, *, has_archived_keys: bool) -> bool:
+    """Whether a cluster may lack writes of its latest snapshot.
+
+    ``has_archived_keys``: it is known to have the archive's last change, which is not before the snapshot.
+    """
+    if saved is None:
+        return False
+    common = saved.voters & present.voters
+    has_majority = 2 * len(common) > max(len(saved.voters), len(present.voters))
+    may_be_forced = not has_majority or present.term - saved.term > TERMS_MAX
+    return present.term < saved.term or (may_be_forced and not has_archived_keys)
