@@ -12,12 +12,10 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from kvclient.connections.endpoints import probe_when_silent
+from kvclient.connections.endpoints import limit_silence
 from raftkv.host_names import look_up_host
 
 PROBE_EVERY_S: Final = 3
-SILENT_MS: Final = 20_000
-"""TCP alone waits for a quarter of an hour, and for ever while the connection is idle."""
 T = TypeVar("T")
 
 
@@ -49,9 +47,7 @@ async def dial(
     raise OSError(", ".join(dict.fromkeys(problems)))
 
 
-def end_when_silent(transport: asyncio.BaseTransport, limit_ms: int = SILENT_MS) -> None:
-    """Have the kernel end a connection, idle or not, whose other end takes nothing for so long."""
-    with suppress(AttributeError, OSError):  # not Linux, not TCP, or closed already
-        raw = transport.get_extra_info("socket")
-        probe_when_silent(raw, PROBE_EVERY_S)
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
+def end_when_silent(transport: asyncio.BaseTransport, limit_ms: int = 0) -> None:
+    """See ``limit_silence``."""
+    with suppress(AttributeError, OSError):  # closed already
+        limit_silence(transport.get_extra_info("socket"), PROBE_EVERY_S, limit_ms)

@@ -10,6 +10,8 @@ from typing import Final
 
 import urllib3
 
+from kvclient.connections.endpoints import limit_silence
+
 
 class _HeaderReader(io.BufferedReader):
     is_done = False
@@ -29,15 +31,23 @@ class _Response(http.client.HTTPResponse):
 
 
 class HTTPConnection(urllib3.connection.HTTPConnection):
-    """Checks each answer."""
+    """Checks each answer, and ends when the other machine is silent."""
 
     response_class = _Response
+
+    def connect(self) -> None:
+        super().connect()
+        limit_silence(self.sock)
 
 
 class HTTPSConnection(urllib3.connection.HTTPSConnection):
     """The same with TLS."""
 
     response_class = _Response
+
+    def connect(self) -> None:
+        super().connect()
+        limit_silence(self.sock)
 
 
 class HTTPConnectionPool(urllib3.HTTPConnectionPool):

@@ -22,6 +22,9 @@ from kvclient.errors import EndpointError, Unavailable
 
 T = TypeVar("T")
 
+PROBE_EVERY_S: Final = 5
+SILENT_MS: Final = 20_000
+"""TCP alone waits for a quarter of an hour, and for ever while the connection is idle."""
 PORT_DEFAULT: Final = 2379
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:2379"
 PORT_MAX: Final = 65535
@@ -213,10 +216,21 @@ def connect(place: Place, timeout_s: float | None) -> socket.socket:
         raw.connect(where)
         if family != socket.AF_UNIX:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            limit_silence(raw)
     except BaseException:
         raw.close()
         raise
     return raw
+
+
+def limit_silence(raw: socket.socket, every_s: int = 0, limit_ms: int = 0) -> None:
+    """Have the kernel end a connection, idle or not, whose other machine takes nothing for so long.
+
+    Unlike a call's time limit, this tells a lost machine from a server that is still working.
+    """
+    with contextlib.suppress(AttributeError, OSError):  # not Linux, not TCP, or closed already
+        probe_when_silent(raw, every_s or PROBE_EVERY_S)
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms or SILENT_MS)
 
 
 def probe_when_silent(raw: socket.socket, every_s: int, probes_max: int | None = None) -> None:
