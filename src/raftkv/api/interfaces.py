@@ -77,6 +77,12 @@ class SnapshotSource(Protocol):
 
     size_bytes: int
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether ``next_chunk`` returns without waiting for the disk."""
+
+    def when_ready(self, then: Callable[[], None]) -> None: ...
+
     def next_chunk(self) -> bytes | None:
         """Return None at the end."""
 

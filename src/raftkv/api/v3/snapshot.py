@@ -143,6 +143,9 @@ class SnapshotStream(StreamHandler):
                 source.close()
                 stream.finish(ApiError(Code.UNAVAILABLE, UNREAD))
             return
+        if not source.is_ready:
+            source.when_ready(partial(self._pump, source, left_bytes))
+            return
         chunk = source.next_chunk()
         if chunk is None:
             source.close()

@@ -250,7 +250,9 @@ class SnapshotTraffic:
         host = self._host
         try:
             await self._store.writers.run("unpack", incoming.path, self.unpacked)
-            adopt(self.unpacked, host.cluster_id, host.member_id, incoming.index)
+            await asyncio.to_thread(
+                adopt, self.unpacked, host.cluster_id, host.member_id, incoming.index
+            )
         except (StorageError, WriterError, OSError) as error:
             _LOG.warning("refused a snapshot of %x: %s", incoming.sender, error)
             answer(False)

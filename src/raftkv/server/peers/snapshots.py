@@ -109,7 +109,7 @@ async def _send_file(writer: asyncio.StreamWriter, spool: Spool, offset: int, pa
     due_s = loop.time()
     with spool.path.open("rb", buffering=0) as file:
         file.seek(offset)
-        while piece := file.read(PIECE_BYTES):
+        while piece := await asyncio.to_thread(file.read, PIECE_BYTES):
             await _write(writer, len(piece).to_bytes(4, "big") + piece)
             spool.sent_bytes = max(spool.sent_bytes, file.tell())
             now_s = loop.time()

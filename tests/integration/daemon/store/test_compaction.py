@@ -12,7 +12,6 @@ from pathlib import Path
 
 from kvclient import Client
 from tests.integration.daemon.server.test_nothing_blocks import fill, longest_lag_s
-from tests.kit.disks import ram_disk
 from tests.kit.servers import Cluster, Process
 from tests.kit.standstill import Standstill
 from tests.kit.waiting import wait_for
@@ -62,13 +61,9 @@ def test_a_compaction_delays_nobody(tmp_path: Path) -> None:
     assert grown <= 64 * MIB
 
 
-def test_a_compaction_takes_short_steps() -> None:
-    """A disk in memory leaves only the steps themselves to measure."""
-    with (
-        ram_disk(8) as folder,
-        busy_leader(folder) as (leader, client, _),
-        Standstill() as machine,
-    ):
+def test_a_compaction_takes_short_steps(tmp_path: Path) -> None:
+    """On a real disk: with other voters, the loop waits for no sync (ADR 10)."""
+    with busy_leader(tmp_path) as (leader, client, _), Standstill() as machine:
         longest_lag_s(leader)
         client.compact(client.status().revision, physical=True)
         lag_s, stood_s = longest_lag_s(leader), machine.longest_s()

@@ -7,7 +7,9 @@ import hashlib
 import logging
 import os
 import tempfile
+from collections import deque
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -17,9 +19,10 @@ from raftkv.server.disks.file_watch import FileWatch
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.leftovers import EXPORT_PREFIX
 from raftkv.server.disks.snapshots.writers import WriterError
-from raftkv.server.process.large_files import end_in_background, remove
+from raftkv.server.process.large_files import remove
 
 CHUNK_BYTES: Final = 256 << 10
+CHUNKS_AHEAD: Final = 4
 _SCRATCH: Final = "/var/tmp"  # noqa: S108 - for a private directory; /tmp is often in memory
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 Deliver = Callable[[SnapshotSource | ApiError], None]
@@ -28,7 +31,8 @@ Deliver = Callable[[SnapshotSource | ApiError], None]
 class FileSnapshot:
     """A finished snapshot being read (``api.interfaces.SnapshotSource``): the database, then its hash.
 
-    The file has no name any more: whatever becomes of us, it leaves nothing behind.
+    The file has no name any more: whatever becomes of us, it leaves nothing behind. A thread reads
+    and hashes ahead, so that the loop never waits for the disk.
     """
 
     def __init__(self, path: Path) -> None:
@@ -37,9 +41,22 @@ class FileSnapshot:
         self._digest = hashlib.sha256()
         self._has_ended = False
         self.size_bytes = os.fstat(self._file.fileno()).st_size + self._digest.digest_size
+        self._reader = ThreadPoolExecutor(1, "raftkv-export")
+        self._ahead = deque(self._reader.submit(self._read) for _ in range(CHUNKS_AHEAD))
+
+    @property
+    def is_ready(self) -> bool:
+        return self._ahead[0].done()
+
+    def when_ready(self, then: Callable[[], None]) -> None:
+        asyncio.wrap_future(self._ahead[0]).add_done_callback(lambda _: then())
 
     def next_chunk(self) -> bytes | None:
         """The next piece, None at the end."""
+        self._ahead.append(self._reader.submit(self._read))
+        return self._ahead.popleft().result()
+
+    def _read(self) -> bytes | None:
         if self._has_ended:
             return None
         piece = self._file.read(CHUNK_BYTES)
@@ -51,7 +68,8 @@ class FileSnapshot:
 
     def close(self) -> None:
         """Let go of the file."""
-        end_in_background(self._file.close)
+        self._reader.submit(self._file.close)
+        self._reader.shutdown(wait=False)
 
 
 class Exports:
@@ -91,7 +109,7 @@ class Exports:
         target = self._member / f"{EXPORT_PREFIX}{os.getpid()}-{self._number}"
         try:
             await self._snapshots.write("export", target)
-            return FileSnapshot(target)
+            return await asyncio.to_thread(FileSnapshot, target)
         except (OSError, WriterError):
             if self._watch.is_in_place():
                 raise
