@@ -27,17 +27,21 @@ class KeyLog:
         self._revisions.append(revision)
         self._keys.append(key)
         if len(self._keys) > 2 * limits.LOGGED_KEYS:
-            self._trim()
+            self._drop(len(self._keys) - limits.LOGGED_KEYS)
 
     def add_all(self, revision: int, keys: list[bytes]) -> None:
         """Note several keys of one revision."""
         self._revisions.extend(repeat(revision, len(keys)))
         self._keys += keys
         if len(self._keys) > 2 * limits.LOGGED_KEYS:
-            self._trim()
+            self._drop(len(self._keys) - limits.LOGGED_KEYS)
 
-    def _trim(self) -> None:
-        dropped = len(self._keys) - limits.LOGGED_KEYS
+    def compact(self, revision: int) -> None:
+        """Forget what only counts before a revision need."""
+        if dropped := bisect_right(self._revisions, revision):
+            self._drop(dropped)
+
+    def _drop(self, dropped: int) -> None:
         self._complete_after = max(self._complete_after, self._revisions[dropped - 1])
         del self._revisions[:dropped], self._keys[:dropped]
 

@@ -219,6 +219,8 @@ class KeyValueStore:
         if revision > self.revision:
             raise FUTURE_REVISION.copy()
         self.compactor.revision = revision
+        self._created.compact(revision)
+        self._deleted.compact(revision)
 
     def check_revision(self, revision: int) -> None:
         """Raise a ``RequestError`` unless a revision can be read; 0 is the current one."""

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire import messages as m
 from kvclient import Client
 from tests.conformance.api import runner
 from tests.kit.servers import Cluster
@@ -54,3 +55,33 @@ def test_requests_leave_nothing_behind(tmp_path: Path) -> None:
         over_grpc.close()
     print(f"{[size >> 10 for size in sizes]} KiB after each round")
     assert sizes[-1] - sizes[-1 - ROUNDS] < GROWN_BYTES_MAX
+
+
+def churn(client: Client, turn: int) -> None:
+    """Create, read and delete a thousand keys. Long names make each one that stays easy to see."""
+    for batch in range(10):
+        lease = client.lease_grant(600).lease_id
+        keys = [b"job/%d/%d/%0300d" % (turn, batch, number) for number in range(100)]
+        puts = [m.RequestOp(request_put=m.PutRequest(key, b"v", lease)) for key in keys]
+        client.txn(m.TxnRequest(success=puts))
+        assert len(client.get_prefix(b"job/")) == len(keys)
+        client.delete(keys[0], keys[50])
+        client.lease_revoke(lease)
+        for _ in range(6):  # entries, so that the retained log soon has its full length
+            revision = client.put(b"last", b"v")
+    client.compact(revision, physical=True)
+
+
+@pytest.mark.long
+def test_memory_levels_off_while_keys_come_and_go(tmp_path: Path) -> None:
+    with (
+        Cluster("raftkv", tmp_path, size=3, flags=["--snapshot-count=1000"]) as cluster,
+        cluster.client() as client,
+    ):
+        sizes = []
+        for turn in range(50):
+            churn(client, turn)
+            sizes.append([member.resident_bytes(own=True) for member in cluster.members])
+    grown = [max(own[25:]) - max(own[:25]) for own in zip(*sizes, strict=True)]
+    print(f"{[size >> 10 for size in grown]} KiB more in the second half")
+    assert max(grown) < GROWN_BYTES_MAX
