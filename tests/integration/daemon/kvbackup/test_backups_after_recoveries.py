@@ -7,9 +7,13 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from unittest.mock import Mock
 
 import pytest
 
+from kvclient.archive import ArchiveError
+from kvclient.archive.collector import Collector
+from kvclient.archive.following import Following
 from kvclient.archive.times import format_time
 from tests.integration.daemon.kvbackup.test_archive import wait_for_another_second
 from tests.integration.daemon.kvbackup.test_backups_in_repositories import (
@@ -203,6 +207,14 @@ def test_an_archiver_that_is_stopped_at_once_takes_its_backlog(operator, is_plai
         process.terminate()
         assert process.wait(60) == 128 + signal.SIGTERM
     assert operator.restore(saved, *["--changes=changes"] * is_plain) == operator.digest(last)
+
+
+def test_a_backlog_that_takes_too_long_is_named(operator, monkeypatch):
+    monkeypatch.setattr("threading.Timer", lambda _, expire: Mock(start=expire))
+    with operator.cluster.client() as client:
+        client.put("a", "value")
+        with pytest.raises(ArchiveError, match="revisions 2 to 2 are not archived"):
+            Following(client, Collector(2), print, print).catch_up()
 
 
 def test_an_archiver_that_stops_without_its_cluster_warns(operator):
