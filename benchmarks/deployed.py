@@ -70,7 +70,12 @@ def add_keys(client: Client, value: bytes) -> None:
 
 
 def make_command(
-    kind: str, callers: str, cluster: Cluster, credentials: Sequence[Path]
+    kind: str,
+    callers: str,
+    cluster: Cluster,
+    credentials: Sequence[Path],
+    keys: int = KEYS,
+    seconds: float = SECONDS,
 ) -> list[str]:
     """The command line of one Go client that knows all members."""
     authority, certificate, key = credentials
@@ -78,5 +83,5 @@ def make_command(
         build_program("deployed_load"),
         f"-endpoints={','.join(member.secure_url for member in cluster.members)}",
         f"-cacert={authority}", f"-cert={certificate}", f"-key={key}",
-        f"-prefix={PREFIX}", f"-keys={KEYS}", f"-callers={callers}", f"-seconds={SECONDS}", kind,
+        f"-prefix={PREFIX}", f"-keys={keys}", f"-callers={callers}", f"-seconds={seconds}", kind,
     ]  # fmt: skip

@@ -1,15 +1,18 @@
-// One application's load through etcd's own Go client; side_by_side.py builds and runs it.
+// One application's load through etcd's own Go client; side_by_side.py and faults.py build and run it.
 package main
 
 import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -69,11 +72,52 @@ func call(run operation, c *v3.Client) time.Duration {
 	return time.Since(start)
 }
 
+// pace starts 100 puts and 100 gets a second, for -seconds and until standard input ends. A latency
+// counts from the scheduled start, so a stall shows in every request that it delays.
+func pace(c *v3.Client) {
+	var ended atomic.Bool
+	go func() {
+		io.Copy(io.Discard, os.Stdin)
+		ended.Store(true)
+	}()
+	var times [2][]time.Duration
+	var lock sync.Mutex
+	var group sync.WaitGroup
+	failed := 0
+	fmt.Println("READY")
+	start := time.Now()
+	for n := 0; n < 2 || !ended.Load() || time.Since(start).Seconds() < *seconds; n++ {
+		due := start.Add(time.Duration(n) * 5 * time.Millisecond)
+		time.Sleep(time.Until(due))
+		group.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), deadline)
+			defer cancel()
+			key := fmt.Sprintf("%s%06d", *prefix, rand.N(*keys))
+			_, err := c.Do(ctx, []v3.Op{v3.OpPut(key, value), v3.OpGet(key)}[n%2])
+			took := time.Since(due)
+			lock.Lock()
+			defer lock.Unlock()
+			if err != nil {
+				failed++
+				took = max(took, deadline)
+			}
+			times[n%2] = append(times[n%2], took)
+		})
+	}
+	group.Wait()
+	var p99 time.Duration
+	for _, own := range times {
+		slices.Sort(own)
+		p99 = max(p99, own[len(own)*99/100])
+	}
+	fmt.Printf(`RESULT {"p99_us": %d, "failed": %d}`+"\n", p99.Microseconds(), failed)
+}
+
 func main() {
 	flag.Parse()
 	run, known := operations[flag.Arg(0)]
-	if !known {
-		log.Fatalf("give put, txn or get, not %q", flag.Arg(0))
+	if !known && flag.Arg(0) != "paced" {
+		log.Fatalf("give put, txn, get or paced, not %q", flag.Arg(0))
 	}
 	files := transport.TLSInfo{TrustedCAFile: *authority, CertFile: *certificate, KeyFile: *privateKey}
 	c := must(v3.New(v3.Config{
@@ -84,6 +128,10 @@ func main() {
 	defer c.Close()
 	for range warmUps {
 		call(get, c)
+	}
+	if !known {
+		pace(c)
+		return
 	}
 
 	byCaller := make([][]time.Duration, *callers)
