@@ -91,6 +91,8 @@ from etcd_charm.workload.machine.storage import DataDirectory
 logger = logging.getLogger(__name__)
 
 FINGERPRINT_CHARS = 16
+FRESH_S = 1.0
+"""If `prepare` finds no manual work, that holds this long for the next `inspect` of a serving member."""
 TLS_FILES = ("server.crt", "server.key", "client-ca.crt", "peer.crt", "peer.key", "peer-ca.crt")
 REPLACING = (FoundCluster, StartJoiner, SetDataAside, SwapRestored, GiveUpRestore, EndLostRestore)
 """The steps that may put another data directory in place."""
@@ -128,6 +130,7 @@ class LocalService:
         self._target: Path | None = None
         """Storage to which the next restart moves the data."""
         self._fingerprint = ""
+        self._undisturbed_until_s = 0.0
 
     @property
     def machine(self) -> restoring.Machine:
@@ -188,6 +191,7 @@ class LocalService:
         text = steady.config + steady.unit_file + trusted + engine.identify()
         self._fingerprint = hashlib.sha256(text.encode()).hexdigest()[:FINGERPRINT_CHARS]
         manual = manual_work.inspect(self.machine)
+        self._undisturbed_until_s = time.monotonic() + FRESH_S if manual == ManualWork() else 0.0
         if manual.stop or manual.stray:
             config_files.write_scripts(self._paths, self._render(engine))
         else:
@@ -242,9 +246,11 @@ class LocalService:
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         memory = self._store.load()
-        is_running = self._service.is_running()
-        is_ready = is_running and self._service.is_ready()
-        manual = manual_work.inspect(self.machine)
+        is_ready = self._service.is_ready()
+        is_running = is_ready or self._service.is_running()
+        is_undisturbed = is_ready and time.monotonic() < self._undisturbed_until_s
+        manual = ManualWork() if is_undisturbed else manual_work.inspect(self.machine)
+        self._undisturbed_until_s = 0.0
         if is_running:
             self._note_running(is_serving=is_ready and manual == ManualWork())
         found = engine_facts.read(

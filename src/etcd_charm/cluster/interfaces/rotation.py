@@ -32,7 +32,9 @@ def describe_step(facts: Facts) -> str:
     """Return what this unit shows: the phase that its engine follows."""
     rotation = facts.record.rotation
     engine = facts.engine
-    if rotation is None or not engine.is_running or engine.started_with != facts.wanted:
+    if rotation is None:
+        return facts.shown.rotation_step  # clearing it would run a hook on every other unit
+    if not engine.is_running or engine.started_with != facts.wanted:
         return ""
     return f"{rotation.rotation_id} {rotation.phase}"
 

@@ -633,3 +633,7 @@ def test_an_answered_request_stays_however_a_name_is_spelt(paths, authorities, n
     requests = keys.keep_requests(wanted, NOW)
     related = decode_signed(requests, {"certificates": json.dumps([sign(requests[0], authority)])})
     assert keys.keep_requests(dataclasses.replace(wanted, related_server=related), NOW) == requests
+
+
+def test_the_end_of_a_rotation_changes_no_databag_of_a_unit():
+    assert describe_step(facts(rotation_step="r1 leaves")) == "r1 leaves"
