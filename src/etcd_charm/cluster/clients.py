@@ -6,6 +6,9 @@ from dataclasses import field
 from etcd_charm.cluster.interfaces.client_messages import Refusal
 from etcdwire.data_classes import frozen
 
+AuthHistory = Mapping[str, tuple[str, ...]]
+"""The digests of the auth states that the charm has seen, oldest first, and who was locked out in each."""
+
 
 @frozen
 class UserSpec:
@@ -19,6 +22,8 @@ class UserSpec:
     """An action issued its certificate. Once the user exists, only people change its roles."""
     last_roles: tuple[str, ...] | None = None
     """The roles that such a user was last seen with. Empty if it is locked out, `None` if it is new."""
+    is_newer_than_data: bool = False
+    """The cluster lacks such a user because a restored snapshot predates it."""
 
     @property
     def roles(self) -> tuple[str, ...]:
@@ -65,3 +70,5 @@ class ClientFacts:
     """What the cluster lacks of the access that the charm has set up."""
     edited_roles: tuple[str, ...] = ()
     """How people have changed the built-in roles. These changes stay."""
+    auth_history: AuthHistory | None = None
+    """The recorded history plus the present state; `None` unless this hook has read the users."""

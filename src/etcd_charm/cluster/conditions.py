@@ -331,7 +331,10 @@ class Code(enum.Enum):
     CLUSTER_ID_CHANGED = (
         Level.ACTIVE,
         "In the last day, a restore or a new bootstrap replaced the cluster. `juju debug-log` has both IDs.",
-        "Restart the clients that cache or watch keys. Lock out any user that the snapshot has brought back.",
+        (
+            "Restart the clients that cache or watch keys. Lock out any user that the snapshot has brought back. "
+            "To readmit a user that it lacks, run `generate-client-certificates`."
+        ),
     )
     ROLE_EDITED = (
         Level.ACTIVE,

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import NewType
 
 from etcd_charm.cluster.backups.records import BackupFacts, SnapshotRecord
-from etcd_charm.cluster.clients import ClientFacts, UserSpec
+from etcd_charm.cluster.clients import AuthHistory, ClientFacts, UserSpec
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.damage import AccessRepair, Damage, Repairs
 from etcd_charm.cluster.disk import Disk
@@ -127,7 +127,7 @@ class Access:
     gone: tuple[str, ...] = ()
     """Users that are to be deleted: their certificates were revoked."""
     adds_issued: bool = True
-    """The data may predate some certificates. Otherwise a person has deleted any missing user."""
+    """Create every missing user of a certificate that is not known to be locked out."""
 
 
 class RestoreState(enum.Enum):
@@ -494,6 +494,7 @@ class AppRecord:
     access_repair: AccessRepair | None = None
     last_roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """See `UserSpec.last_roles`."""
+    auth_history: AuthHistory = field(default_factory=dict)
     dead_units: frozenset[UnitName] = frozenset()
     round_trip_ms: int = 0
     """The slowest round trip between two members, as recorded for all."""

@@ -76,10 +76,12 @@ def list_notes(by_unit: Mapping[str, Notices], now_s: int) -> Iterator[Condition
 
 
 def list_id_change(
-    change: ClusterIdChange | None, present: str, now_s: int, *, has_users: bool
+    change: ClusterIdChange | None, present: str, now_s: int, roles: Mapping[str, tuple[str, ...]]
 ) -> Iterator[Condition]:
     """Report a new cluster ID for a day: clients may hold revisions and leases of the former cluster."""
     if change and present != change.former and not has_passed(REPORTED_S, change.at_s, now_s):
         age = format_age(now_s - change.at_s)
-        advice = " (check users with list-certificates)" if has_users else ""
+        advice = " (check users with list-certificates)" if roles else ""
+        if locked_out := sum(not held for held in roles.values()):
+            advice = f" ({locked_out} locked out: check users with list-certificates)"
         yield Code.CLUSTER_ID_CHANGED.report(f"cluster ID changed {age} ago{advice}")

@@ -16,6 +16,7 @@ from etcd_charm.cluster.etcd_space import decide_space
 from etcd_charm.cluster.facts import DataState, Facts, Refresh
 from etcd_charm.cluster.interfaces import access_drift
 from etcd_charm.cluster.interfaces.access import (
+    NO_USERS,
     UNKNOWN,
     AccessDecision,
     awaits_distrust,
@@ -78,6 +79,7 @@ UNUSABLE = {
     DataState.UNMOUNTED: ("the storage of its data is not mounted", "mount it"),
 }
 PAUSED = "paused: run the action resume"
+CHANGING_USERS = Waiting("changing users and their rights", WokenBy.TIMER, TURN_COMMIT_S)
 
 
 def decide(facts: Facts) -> Plan:
@@ -124,6 +126,8 @@ def _decide_routine(facts: Facts) -> Plan:
     plan, access = _add_access(facts, plan)
     plan = _add_watch(facts, plan)
     app = _decide_app(facts, plan)
+    if app.access is not None and plan.waiting is None:
+        plan = replace(plan, waiting=CHANGING_USERS)
     app = replace(app, access=app.access or access.record)
     if facts.record.rotation is not None and facts.is_leader and plan.waiting is None:
         plan = replace(plan, waiting=await_phase(facts))
@@ -282,14 +286,12 @@ def _add_access(facts: Facts, plan: Plan) -> tuple[Plan, AccessDecision]:
         reason = "auth goes off once no unit trusts certificates of related applications"
         return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S)), access
     if access.record == UNKNOWN and plan.waiting is None:
-        waiting = Waiting("changing users and their rights", WokenBy.TIMER, TURN_COMMIT_S)
-        plan = replace(plan, waiting=waiting)
+        plan = replace(plan, waiting=CHANGING_USERS)
     if access.step is None or plan.blocked:
         return plan, AccessDecision(record=access.record)
     is_next = bool(plan.steps)
     if plan.waiting is None and (is_next or not facts.settings.tls):
-        waiting = Waiting("changing users and their rights", WokenBy.TIMER, TURN_COMMIT_S)
-        plan = replace(plan, waiting=waiting)
+        plan = replace(plan, waiting=CHANGING_USERS)
     if is_next:
         return plan, AccessDecision()
     return replace(plan, steps=(access.step,)), access
@@ -329,7 +331,7 @@ def _decide_app(facts: Facts, plan: Plan) -> AppWrites:
         writes,
         turn=turn,
         cluster_id=record,
-        access=UNKNOWN if is_replaced and is_on(facts.record.access) else None,
+        access=NO_USERS if is_replaced and is_on(facts.record.access) else None,
         leader=leader,
         rotation=decide_rotation(facts).rotation,
         refresh=refresh.decide_refresh(facts),

@@ -474,7 +474,7 @@ def _list_warnings(facts: Facts) -> Iterator[Condition]:
         yield Code.DISK_LOW.report(f"disk nearly full on {', '.join(low)}")
     record, by_unit = facts.record, {str(peer.unit): peer.notices for peer in facts.peers}
     yield from notices.list_id_change(
-        record.cluster_id_change, record.cluster_id, facts.now_s, has_users=bool(record.last_roles)
+        record.cluster_id_change, record.cluster_id, facts.now_s, record.last_roles
     )
     yield from notices.list_notes({**by_unit, facts.unit: facts.engine.notices}, facts.now_s)
     yield from access_drift.list_notes(facts)

@@ -515,7 +515,7 @@ class Reconciler:
         clients = access_drift.compare(facts, expected, state)
         if clients.drift:
             logger.warning("access was changed outside the charm: %s", "; ".join(clients.drift))
-        self._publisher.write_last_roles(clients.users)  # now: this may be the action `restore`
+        self._publisher.write_users(clients)  # now: this may be the action `restore`
         return replace(facts, clients=clients)
 
     def _track_silence(self, facts: Facts) -> Facts:

@@ -6,6 +6,7 @@ brings the unit back. Refusals of the cluster keep their text.
 
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import TypeVar
 
 from etcd_charm.cluster.errors import Retry
@@ -219,7 +220,10 @@ class Admin:
         """Return the users and roles that this access concerns; `None` if no member says."""
         for url in order_urls(view):
             if state := self._ask(url, lambda client: users.read_state(client, expected.users)):
-                return state
+                revision = state.revision or member_metrics.read_gauge(  # for etcd 3.4
+                    member_metrics.fetch(url, self.tls), "etcd_debugging_auth_revision"
+                )
+                return replace(state, revision=revision)
         return None
 
     def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:

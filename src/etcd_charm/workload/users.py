@@ -30,14 +30,15 @@ def read_state(client: Client, users: tuple[UserSpec, ...]) -> AuthState:
     """Return all names, and the details of these users and of the charm's roles."""
     names = {ROOT, *(user.name for user in users)}
     own_roles = {*BUILT_IN, *(user.role for user in users if user.prefixes)}
-    return AuthState(
-        _is_auth_on(client),
-        {name: client.user_get(name) if name in names else () for name in client.user_list()},
-        {
-            role: _read_role(client, role) if role in own_roles else frozenset()
-            for role in client.role_list()
-        },
-    )
+    held = {name: client.user_get(name) if name in names else () for name in client.user_list()}
+    roles = {
+        role: _read_role(client, role) if role in own_roles else frozenset()
+        for role in client.role_list()
+    }
+    with suppress(RequestError):
+        status = client.auth_status()  # last, so that its revision counts every deletion above
+        return AuthState(status.enabled, held, roles, status.revision)
+    return AuthState(_is_auth_on(client), held, roles)
 
 
 def keep_access(client: Client, access: Access) -> None:
@@ -86,8 +87,6 @@ def _apply(client: Client, changes: Iterable[Change]) -> None:
 
 
 def _is_auth_on(client: Client) -> bool:
-    with suppress(RequestError):
-        return client.auth_status().enabled
     try:  # etcd 3.4 tells only in its answer to a login
         client.call(AUTHENTICATE, AuthenticateRequest(), AuthenticateResponse)
     except RequestError as error:

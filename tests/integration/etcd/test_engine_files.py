@@ -125,6 +125,17 @@ def _has_quorum(admin: Admin, wanted: Wanted) -> bool:
     return view is not None and view.has_quorum
 
 
+def test_deleting_a_user_raises_the_auth_revision(started: Started) -> None:
+    admin, wanted = started
+    url, access = wanted.client_url, Access(is_enabled=True, users=())
+    admin.keep_access([url], dataclasses.replace(access, users=(UserSpec("alice", "all-keys"),)))
+    view = admin.probe(url, [], Marks((url,), frozenset()))
+    before = admin.read_auth(view, access)
+    assert admin.read_auth(view, access) == before
+    admin.keep_access([url], dataclasses.replace(access, gone=("alice",)))
+    assert admin.read_auth(view, access).revision > before.revision > 0
+
+
 def test_the_charm_and_this_etcd_understand_each_other(started: Started) -> None:
     admin, wanted = started
     url, care = wanted.client_url, Upkeep(admin, Path("raftkvctl"))

@@ -38,6 +38,8 @@ EVERY_KEY = b"\0"
 OFF: Final = "off"
 UNKNOWN: Final = "unknown"
 """Recorded before the switch is turned, and for data that came with one of its own, as a snapshot does."""
+NO_USERS: Final = "on  without "
+"""Recorded after a restore by hand. Unlike `UNKNOWN`, it creates a certificate's user only on evidence."""
 GUARDED: Final = "guarded"
 """Recorded for a standby whose primary has users, and auth on."""
 

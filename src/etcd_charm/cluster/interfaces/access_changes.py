@@ -56,6 +56,8 @@ class AuthState:
     is_enabled: bool
     users: Mapping[str, tuple[str, ...]]
     roles: Mapping[str, frozenset[Permission]]
+    revision: int = 0
+    """Grows with each change of a user or a role; 0 if the engine does not say."""
 
 
 @frozen
@@ -122,7 +124,8 @@ def list_edited_roles(state: AuthState) -> Iterator[str]:
 
 
 def _is_new(state: AuthState, access: Access, user: UserSpec) -> bool:
-    return access.adds_issued and user.name not in state.users and user.last_roles != ()
+    may_add = access.adds_issued or user.is_newer_than_data
+    return may_add and user.name not in state.users and user.last_roles != ()
 
 
 def _keep_user(state: AuthState, name: str, *roles: str) -> Iterator[Change]:

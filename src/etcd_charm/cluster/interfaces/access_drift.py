@@ -2,25 +2,38 @@
 
 The charm restores what options and relations declare, and reports the rest. It never turns
 authentication off because of a difference.
+
+A certificate's user may be missing because a person deleted it, or because a restored snapshot predates it.
+A deletion raises the auth revision. So the charm creates the user only if the revision and all names are
+exactly as it saw them before the certificate was issued. In any other state the user counts as locked out.
 """
 
+import hashlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from etcd_charm.cluster.ages import format_age, has_passed
-from etcd_charm.cluster.clients import ClientFacts
+from etcd_charm.cluster.clients import AuthHistory, ClientFacts
 from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.damage import AccessRepair
 from etcd_charm.cluster.facts import Access, Facts
-from etcd_charm.cluster.interfaces.access import OFF, describe_user, is_on, list_recorded
+from etcd_charm.cluster.interfaces.access import (
+    OFF,
+    describe_user,
+    is_on,
+    is_reserved,
+    list_recorded,
+)
 from etcd_charm.cluster.interfaces.access_changes import AuthState, list_changes, list_edited_roles
+from etcd_charm.cluster.notices import REPORTED_S
 from etcd_charm.cluster.steps import KeepAccess, Plan
 
-REPORTED_S: Final = 86_400
 RETRY_S: Final = 5
 EDITS_MAX: Final = 3
 """A status has one line."""
+HISTORY_CHARS: Final = 8192
+"""Every hook reads the history from a databag. This holds some 300 states; the oldest give way."""
 
 
 def find_expected(facts: Facts) -> Access | None:
@@ -31,7 +44,7 @@ def find_expected(facts: Facts) -> Access | None:
     if facts.is_dying or record.restore or record.rebuild:
         return None
     if record.cluster_id not in ("", f"{view.cluster_id:x}"):
-        return None  # restored by hand: nobody has deleted the users that this data lacks
+        return None  # restored by hand: the record describes other data
     if not is_on(record.access) and record.access not in ("", OFF):
         return None
     is_enforced = facts.settings.has_auth and is_on(record.access)
@@ -45,18 +58,45 @@ def find_expected(facts: Facts) -> Access | None:
 def compare(facts: Facts, expected: Access, state: AuthState) -> ClientFacts:
     """Return the facts about clients, with what the cluster's users and roles show."""
     changes = sorted(list_changes(state, expected), key=lambda one: one.verb != "auth enable")
+    drift = [change.drift for change in changes if change.drift]
+    locked_out_then = facts.record.auth_history.get(_digest(state))
     users = []
     for user in facts.clients.users:
-        # While auth was off, charms before 0.5.0 issued certificates without creating the user.
-        has_existed = user.last_roles is not None or is_on(facts.record.access)
-        roles = state.users.get(user.name, () if has_existed else None)
-        users.append(replace(user, last_roles=roles) if user.keeps_roles else user)
+        was_unknown = locked_out_then is not None and user.name not in locked_out_then
+        if not user.keeps_roles:
+            users.append(user)
+        elif was_unknown and user.name not in state.users and user.roles:
+            users.append(replace(user, is_newer_than_data=True))
+            drift += [f"the data predates user {user.name}"] if expected.is_enabled else []
+        else:
+            # While auth was off, charms before 0.5.0 issued certificates without creating the user.
+            has_existed = user.last_roles is not None or is_on(facts.record.access)
+            roles = state.users.get(user.name, () if has_existed else None)
+            users.append(replace(user, last_roles=roles))
     return replace(
         facts.clients,
         users=tuple(users),
-        drift=tuple(dict.fromkeys(change.drift for change in changes if change.drift)),
+        auth_history=_extend_history(facts, state),
+        drift=tuple(dict.fromkeys(drift)),
         edited_roles=tuple(list_edited_roles(state)) if expected.is_enabled else (),
     )
+
+
+def _digest(state: AuthState) -> str:
+    content = (state.revision, sorted(state.users), sorted(state.roles))
+    return hashlib.sha256(repr(content).encode()).hexdigest()[:16]
+
+
+def _extend_history(facts: Facts, state: AuthState) -> AuthHistory:
+    history = dict(facts.record.auth_history)
+    if state.revision:
+        issued = (user.name for user in facts.clients.users if user.keeps_roles)
+        missing = {*issued, *facts.clients.users_gone} - state.users.keys()
+        locked_out = sorted(name for name in missing if not is_reserved(name))
+        history.setdefault(_digest(state), tuple(locked_out))
+    while len(repr(history)) > HISTORY_CHARS:
+        del history[next(iter(history))]
+    return history
 
 
 def add_repair(facts: Facts, plan: Plan) -> Plan:

@@ -64,6 +64,8 @@ ACCESS_REPAIR: Final = "access-repair"
 """When the charm last restored its users and roles, and what had changed: JSON."""
 LAST_ROLES: Final = "last-roles"
 """The roles that the user of each issued certificate was last seen with: JSON."""
+AUTH_HISTORY: Final = "auth-history"
+"""An `AuthHistory` as JSON."""
 DEAD_UNITS: Final = "dead-units"
 """The units whose members the charm has removed as dead, or is about to."""
 SNAPSHOT: Final = "snapshot"
@@ -263,14 +265,14 @@ def encode_access_repair(repair: AccessRepair) -> str:
     return json.dumps({"at": str(repair.at_s), "drift": repair.drift})
 
 
-def decode_last_roles(bag: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
-    """Return the roles of certificates' users, by name."""
-    return {name: tuple(roles) for name, roles in json.loads(bag.get(LAST_ROLES) or "{}").items()}
+def decode_lists(bag: Mapping[str, str], key: str) -> dict[str, tuple[str, ...]]:
+    """Return the lists of names that a key holds as a JSON object."""
+    return {name: tuple(names) for name, names in json.loads(bag.get(key) or "{}").items()}
 
 
-def encode_last_roles(roles: Mapping[str, tuple[str, ...]]) -> str:
-    """Return that as the databag holds it."""
-    return json.dumps(roles, sort_keys=True) if roles else ""
+def encode_lists(lists: Mapping[str, tuple[str, ...]]) -> str:
+    """Return that as the databag holds it, in the same order."""
+    return json.dumps(lists) if lists else ""
 
 
 @frozen
@@ -410,7 +412,8 @@ def decode_record(bag: Mapping[str, str]) -> AppRecord:
         snapshot=decode_snapshot(bag),
         access=bag.get(ACCESS, ""),
         access_repair=decode_access_repair(bag),
-        last_roles=decode_last_roles(bag),
+        last_roles=decode_lists(bag, LAST_ROLES),
+        auth_history=decode_lists(bag, AUTH_HISTORY),
         dead_units=frozenset(map(UnitName, bag.get(DEAD_UNITS, "").split())),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         refresh=decode_refresh(bag),

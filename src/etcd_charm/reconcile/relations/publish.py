@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import ops
 
 from charms.etcd.v0.etcd_relations import DbMessage, ProxyMessage
-from etcd_charm.cluster.clients import UserSpec
+from etcd_charm.cluster.clients import ClientFacts
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.etcd_space import lacks_room_for_copy
@@ -120,19 +120,20 @@ class Publisher:
             content[bags.REVOKING] = credentials.limit_revoking(bag) if juju.revoking else ""
         bags.write(bag, content)
 
-    def write_last_roles(self, users: Iterable[UserSpec]) -> None:
+    def write_users(self, clients: ClientFacts) -> None:
         """Record the roles of certificates' users, so that a restore readmits nobody. Leader only."""
         relation = self._peer_relation
-        if relation is None or not self._charm.unit.is_leader():
+        if relation is None or not self._charm.unit.is_leader() or clients.auth_history is None:
             return
-        bag = relation.data[self._charm.app]
-        before = bags.decode_last_roles(bag)
+        bag, users = relation.data[self._charm.app], clients.users
+        before = bags.decode_lists(bag, bags.LAST_ROLES)
         after = {user.name: user.last_roles for user in users if user.last_roles is not None}
         for line in list_role_changes(
             {name: before.get(name, after[name]) for name in after}, after
         ):
             logger.info("roles have changed: %s", line)
-        bags.write(bag, {bags.LAST_ROLES: bags.encode_last_roles(after)})
+        bags.write(bag, {bags.LAST_ROLES: bags.encode_lists(after)})
+        bags.write(bag, {bags.AUTH_HISTORY: bags.encode_lists(clients.auth_history)})
 
     def keep_options(self, juju: JujuFacts) -> dict[str, Option]:
         """Record options of which none is wrong, so that a wrong one changes nothing.
