@@ -63,7 +63,7 @@ from etcd_charm.workload.engines.etcd_certificates import Reader
 from etcd_charm.workload.engines.interface import Addresses, Authorities, Followed, Wanted
 from etcd_charm.workload.interfaces import Host
 from etcd_charm.workload.machine import openssl
-from etcd_charm.workload.machine.state import UnitState
+from etcd_charm.workload.machine.state import ModelState
 from etcdwire.data_classes import frozen
 
 CERTIFICATES = "certificates"
@@ -261,7 +261,9 @@ class JujuFacts(ModelFacts):
         return tuple(sorted(gone - present))
 
 
-def gather(charm: ops.CharmBase, goal_state: GoalState, host: Host, state: UnitState) -> JujuFacts:
+def gather(
+    charm: ops.CharmBase, goal_state: GoalState, host: Host, state: ModelState
+) -> JujuFacts:
     """Read all that a decision needs from Juju. The machine has a word in the options.
 
     Raises:
@@ -354,7 +356,7 @@ def _choose_options(
     charm: ops.CharmBase,
     bag: Mapping[str, str],
     host: Host,
-    state: UnitState,
+    state: ModelState,
     addresses: Addresses,
 ) -> _Options:
     """Return the present options, or beside a wrong one the last that were right.

@@ -73,7 +73,7 @@ class Teardown:
         if decision.farewell is Farewell.ABANDON:
             logger.warning("leaving without removal from the member list: %s", decision.reason)
             self._service.stop()
-            self._store.note(has_left=True)
+            self._store.member.note(has_left=True)
             return
         raise CannotLeave(decision.reason or "the cluster refuses the removal")
 
@@ -92,7 +92,7 @@ class Teardown:
             if not self._reconciler.read_juju().is_dying:
                 return  # the application is being removed, and this unit's turn is still to come
         self.leave()
-        self._store.note(has_left=True)
+        self._store.member.note(has_left=True)
 
     def _begin_waiting(self, decision: LeaveDecision) -> None:
         """Do what a wait needs at its start.
@@ -137,7 +137,7 @@ class Teardown:
     def _apply_ghost_rule(self, facts: Facts, view: ClusterView, decision: LeaveDecision) -> None:
         """Record absent members, also when the hook fails, and remove those absent for too long."""
         step, absent = decide_ghosts(facts, view)
-        self._store.note(absences=absent)
+        self._store.absence.note(absences=absent)
         if step is None or not decision.helpers:
             return
         try:
@@ -158,7 +158,7 @@ class Teardown:
             return False
         for _ in range(LEAVE_TRIES):
             if is_removal_known(self._api.read_member_lists(decision.helpers), decision.member_id):
-                self._store.note(has_left=True)
+                self._store.member.note(has_left=True)
                 return True
             self._host.sleep(LEAVE_PAUSE_S)
         return False

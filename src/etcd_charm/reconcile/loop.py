@@ -125,7 +125,7 @@ class Reconciler:
     def forget_missing_resources(self) -> None:
         """Ask Juju for every resource again: one may have been attached."""
         if not self.find_neighbour():
-            self._store.note(missing_resources={})
+            self._store.model.note(missing_resources={})
 
     def drop_leftovers(self) -> None:
         """Free the disk space of an action or a job that was killed."""
@@ -160,7 +160,7 @@ class Reconciler:
         and says how the cluster is.
         """
         with contextlib.suppress(OSError):
-            self._store.note(errors=(obstacle,))
+            self._store.report.note(errors=(obstacle,))
         with contextlib.suppress(Retry, OSError):
             juju = self.read_juju()
             is_restoring = juju.record.restore is not None and not self.withdraw_restore(
@@ -265,7 +265,7 @@ class Reconciler:
             return render([_describe_retry(obstacle)])
         facts = look_at_bucket(self._charm, self._archive, facts)
         # Only a reconciliation finds that an error has ended.
-        return self._report_on(facts, decide(facts), self._store.load().errors)
+        return self._report_on(facts, decide(facts), self._store.report.load().errors)
 
     def _report_neighbour(self, neighbour: str) -> Report:
         """Say it for the application too: a leader that cannot work holds the others up."""
@@ -298,7 +298,7 @@ class Reconciler:
         neighbour = self.find_neighbour()
         if neighbour:
             return self._report_neighbour(neighbour)
-        self._publisher.recover_issued(self._store.load().issued)
+        self._publisher.recover_issued(self._store.certificates.load().issued)
         juju = self.read_juju()
         if juju.is_dying:
             return self._reconcile_dying(juju)
@@ -325,7 +325,7 @@ class Reconciler:
         if prepared is not None:
             found += [prepared.storage_error, juju.grant_error, self._tell_agents(juju, facts)]
         errors = [error for error in found if error is not None]
-        self._store.note(errors=tuple(errors))
+        self._store.report.note(errors=tuple(errors))
         return self._report_on(facts, plan, errors)
 
     def adopt_options(self, juju: JujuFacts) -> None:
@@ -338,11 +338,11 @@ class Reconciler:
 
     def _keep_options(self, juju: JujuFacts) -> None:
         record = self._publisher.keep_options(juju)
-        self._store.change(options=dict(juju.options), options_record=record)
+        self._store.model.change(options=dict(juju.options), options_record=record)
 
     def _watch_options(self, juju: JujuFacts) -> None:
         is_wanted = juju.is_leader and self._charm.model.juju_version >= SILENT_RESETS
-        has_changed = is_wanted and juju.options != self._store.load().options
+        has_changed = is_wanted and juju.options != self._store.model.load().options
         self._host.watch_options(is_wanted=is_wanted, has_changed=has_changed)
 
     def _install(self, juju: JujuFacts) -> Condition | None:
@@ -398,7 +398,7 @@ class Reconciler:
         if repair := plan.app.access_repair:
             facts = replace(facts, record=replace(facts.record, access_repair=repair))
         news = self._publish(juju, prepared, facts, plan, _name_change(done))
-        self._store.note(absences=plan.absent_since_s)
+        self._store.absence.note(absences=plan.absent_since_s)
         if outlived := find_outlived(facts):
             self._service.note_outlived(outlived)
         if news is not None and juju.is_leader:
@@ -493,7 +493,7 @@ class Reconciler:
             wanted=prepared.fingerprint if prepared else "",
             view=view,
             diverged=self._publisher.read_diverged(),
-            absent_since_s=self._store.load().absences,
+            absent_since_s=self._store.absence.load().absences,
             now_s=int(time.time()),
             fresh_token=make_token(),
         )
@@ -520,13 +520,15 @@ class Reconciler:
 
     def _track_silence(self, facts: Facts) -> Facts:
         """Add since when neither this unit nor the Raft leader has reached a member."""
-        suspects, state = dead.list_suspects(facts), self._store.load()
+        suspects, state = dead.list_suspects(facts), self._store.absence.load()
         lost = self._api.list_disconnected(facts.view) if suspects and facts.view else frozenset()
         silent = [unit for unit, member in suspects.items() if member.member_id in lost]
         since_s = dead.track_silence(
             state.silent_since_s, state.silence_seen_s, silent, facts.now_s
         )
-        self._store.note(silent_since_s=since_s, silence_seen_s=facts.now_s if silent else 0)
+        self._store.absence.note(
+            silent_since_s=since_s, silence_seen_s=facts.now_s if silent else 0
+        )
         return replace(facts, silent_since_s=since_s)
 
     def read_juju(self, *, needs_goal_state: bool = True) -> JujuFacts:
@@ -534,7 +536,7 @@ class Reconciler:
         units = self._goal_state
         if not needs_goal_state:
             units = PeerGoalState(units, self._charm.model)
-        juju = gather(self._charm, units, self._host, self._store.load())
+        juju = gather(self._charm, units, self._host, self._store.model.load())
         if known := juju.known_member:
             self._service.recover(known, juju.storage)
         return juju
@@ -542,7 +544,7 @@ class Reconciler:
     def _fetch_supplies(self, juju: JujuFacts) -> Supplies:
         """Return the attached programs of the engine."""
         names = ENGINE_RESOURCES[juju.settings.engine]
-        files = fetch_attached(self._charm.model, self._store, names, int(time.time()))
+        files = fetch_attached(self._charm.model, self._store.model, names, int(time.time()))
         return Supplies(
             self._charm.app.name,
             files,

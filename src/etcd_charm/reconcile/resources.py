@@ -12,7 +12,7 @@ import ops
 
 from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import ModelState, StatePart
 
 MISSING_HOLDS_S = 3600
 """Attaching a resource runs upgrade-charm, but an agent that is restarting may skip that hook."""
@@ -21,7 +21,7 @@ _ABSENT = re.compile(r"\bresource\b[^:]*\bnot found")
 
 
 def fetch_attached(
-    model: ops.Model, store: StateStore, names: Iterable[str], now_s: int
+    model: ops.Model, part: StatePart[ModelState], names: Iterable[str], now_s: int
 ) -> dict[str, Path]:
     """Return the files of those resources that are attached.
 
@@ -30,7 +30,7 @@ def fetch_attached(
     Raises:
         Retry: Juju cannot hand one out now.
     """
-    known = store.load().missing_resources
+    known = part.load().missing_resources
     files, missing = {}, {}
     for name in names:
         if name in known and not has_passed(MISSING_HOLDS_S, known[name], now_s):
@@ -39,7 +39,7 @@ def fetch_attached(
             files[name] = path
         else:
             missing[name] = now_s
-    store.note(missing_resources=missing)
+    part.note(missing_resources=missing)
     return files
 
 

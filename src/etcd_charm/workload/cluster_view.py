@@ -19,7 +19,7 @@ from typing import TypedDict, TypeVar
 from urllib.parse import urlsplit
 
 from etcd_charm.cluster.facts import ClusterView, MemberId, MemberView, StandbyView
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import AbsenceState, StatePart
 from etcdwire.data_classes import frozen
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from etcdwire.own_services.standby import (
@@ -180,10 +180,10 @@ def _is_rival(one: _Said, best: _Said) -> bool:
     return one.is_current and are_apart and one.status.leader_id != best.status.leader_id
 
 
-def note_quorum(memory: StateStore, view: ClusterView, now_s: int) -> None:
+def note_quorum(part: StatePart[AbsenceState], view: ClusterView, now_s: int) -> None:
     """Remember since when the quorum has been missing."""
-    if view.has_quorum == bool(memory.load().no_quorum_since_s):
-        memory.note(no_quorum_since_s=0 if view.has_quorum else now_s)
+    if view.has_quorum == bool(part.load().no_quorum_since_s):
+        part.note(no_quorum_since_s=0 if view.has_quorum else now_s)
 
 
 def _ask_member(connect: Connect, url: str) -> _Said:

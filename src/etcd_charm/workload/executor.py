@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from etcd_charm.cluster.conditions import Code
+from etcd_charm.cluster.crashes import are_repeated
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
@@ -24,6 +25,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.identity import KnownMember
 from etcd_charm.cluster.manual_work import EDITED, ManualWork
 from etcd_charm.cluster.members.guard import ORDERS, RESTARTS
+from etcd_charm.cluster.notices import Notice
 from etcd_charm.cluster.steps import (
     AddLearner,
     BeginRepair,
@@ -53,7 +55,6 @@ from etcd_charm.cluster.steps import (
 )
 from etcd_charm.workload import (
     cluster_view,
-    crashes,
     engine_facts,
     internal_errors,
     manual_work,
@@ -107,7 +108,7 @@ def choose_engine(paths: Paths, name: str) -> Engine:
 
 def open_machine(paths: Paths, store: StateStore, admin: Admin) -> restoring.Machine:
     """Return the parts of the member that this machine runs now."""
-    engine = choose_engine(paths, store.load().engine)
+    engine = choose_engine(paths, store.member.load().engine)
     data, unit = DataDirectory(paths, store), service.Service(engine.service)
     return restoring.Machine(paths, store, data, engine, unit, admin)
 
@@ -139,7 +140,7 @@ class LocalService:
 
     @property
     def _engine(self) -> Engine:
-        return choose_engine(self._paths, self._store.load().engine)
+        return choose_engine(self._paths, self._store.member.load().engine)
 
     @property
     def _service(self) -> service.Service:
@@ -156,8 +157,8 @@ class LocalService:
         own = (self._paths.untold.name, self._paths.archive.name)  # other folders may hold data
         host.restore_owner(self._paths.var, "root", enters=lambda name: name in own)
         version = trial.stage(choose_engine(self._paths, engine), supplies, self._store)
-        if self._store.load().engine != engine:
-            self._store.change(engine=engine)
+        if self._store.member.load().engine != engine:
+            self._store.member.change(engine=engine)
         return version
 
     def read_version(self, engine: str) -> str:
@@ -168,17 +169,19 @@ class LocalService:
         recovery.recover(replace(self.machine, engine=engine), known, storage)
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
-        wanted = replace(wanted, addresses=moves.add_former(self._store.load(), wanted.addresses))
+        wanted = replace(
+            wanted, addresses=moves.add_former(self._store.addresses.load(), wanted.addresses)
+        )
         self._wanted, self.storage = wanted, storage
         now = dt.datetime.now(dt.timezone.utc)
-        self._keys.renew(is_wanted=self._store.load().renews)
+        self._keys.renew(is_wanted=self._store.certificates.load().renews)
         with reporting_edits(self._paths, self._store, [self._paths.tls / n for n in TLS_FILES]):
             server_authority = self._keys.write(wanted, now)
         config_files.write_peer_urls(self._paths, wanted)
         requests = self._keys.keep_requests(wanted, now)
-        if self._store.load().renews:
+        if self._store.certificates.load().renews:
             self._keys.renew(is_wanted=False)
-            self._store.change(renews=False)
+            self._store.certificates.change(renews=False)
         schedule.keep_timer(self._paths, wanted.unit, wanted.settings.snapshot_schedule)
         home = self._data.choose_home(storage)
         engine = self._engine
@@ -195,7 +198,7 @@ class LocalService:
         if manual.stop or manual.stray:
             config_files.write_scripts(self._paths, self._render(engine))
         else:
-            if not self._store.load().paused:
+            if not self._store.member.load().paused:
                 self._data.keep_usable(wanted.token, storage)
             self._keep_files(engine)
         # A member that merely starts again has not moved its data.
@@ -215,10 +218,10 @@ class LocalService:
 
     def _keep_files(self, engine: Engine) -> None:
         """Write the member's files. New settings wait for its restart, unless the old ones are lost."""
-        state = self._store.load()
+        state = self._store.member.load()
         is_current = state.started_with in ("", EDITED, self._fingerprint)
         if is_current and manual_work.runs_with_edits(self.machine):
-            self._store.note(started_with=EDITED)  # it restarts in its turn
+            self._store.member.note(started_with=EDITED)  # it restarts in its turn
         if is_current or not config_files.keep_service(self._paths, engine):
             self._write_config()
         else:
@@ -227,9 +230,9 @@ class LocalService:
             service.keep_supervised(self._paths, engine.service)
 
     def _render(self, engine: Engine) -> config_files.Rendered:
-        memory, home = self._store.load(), self._data.choose_home(self.storage)
-        former = moves.find_former(memory, self._desired)
-        mode = config_files.StartMode(memory.first_start, former, memory.force_alone)
+        member, home = self._store.member.load(), self._data.choose_home(self.storage)
+        former = moves.find_former(self._store.addresses.load(), self._desired)
+        mode = config_files.StartMode(member.first_start, former, member.force_alone)
         return config_files.render_files(self._paths, engine, self._desired, home, mode)
 
     def _write_config(self) -> None:
@@ -245,7 +248,7 @@ class LocalService:
         self._write_config()
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
-        memory = self._store.load()
+        known = self._store.addresses.load()
         is_ready = self._service.is_ready()
         is_running = is_ready or self._service.is_running()
         is_undisturbed = is_ready and time.monotonic() < self._undisturbed_until_s
@@ -256,27 +259,29 @@ class LocalService:
         found = engine_facts.read(
             self.machine, token, storage, manual, is_running=is_running, is_ready=is_ready
         )
-        return replace(found, has_lost_address=moves.has_lost_address(memory, self._wanted))
+        return replace(found, has_lost_address=moves.has_lost_address(known, self._wanted))
 
     def _note_running(self, *, is_serving: bool) -> None:
         self._paths.in_charge.unlink(missing_ok=True)
         if is_serving and self._wanted is not None:
             self._forget_start_mode()  # the hook that started it may not have seen it serve
-            crashes.note_repeated(self.machine)
+            if are_repeated(times := engine_facts.read_crashes(self._paths)):
+                self._store.add_notice(Notice.CRASHES, times[-1])
             manual_work.note_replaced_data(self.machine)
 
     def check_requests(self) -> None:
-        internal_errors.check_own(self._store, self._admin.tls)
+        url = self._store.addresses.load().serving_url
+        internal_errors.check_own(self._store.metrics, url, self._admin.tls)
 
     def probe_cluster(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
-        wanted, memory = self._wanted, self._store.load()
+        wanted, known = self._wanted, self._store.addresses.load()
         more = moves.list_more(own_url, wanted)
-        ids = frozenset((*peers.values(), memory.doors_cluster_id))
+        ids = frozenset((*peers.values(), known.last_known_cluster_id))
         marks = cluster_view.Marks((own_url, *more), ids)
-        view = self._admin.probe(own_url, (*more, *peers, *memory.doors), marks)
+        view = self._admin.probe(own_url, (*more, *peers, *known.last_known_endpoints), marks)
         if view is not None:
             moves.note_places(self._store, view, wanted)
-            cluster_view.note_quorum(self._store, view, int(time.time()))
+            cluster_view.note_quorum(self._store.absence, view, int(time.time()))
         return view
 
     def execute(self, step: Step, view: ClusterView | None) -> None:
@@ -284,7 +289,7 @@ class LocalService:
             self.take_charge()
             self._paths.crashes.unlink(missing_ok=True)
         if isinstance(step, REPLACING):
-            self._store.note(data_created="")
+            self._store.storage.note(data_created="")
         self._run(step, view)
 
     def _run(self, step: Step, view: ClusterView | None) -> None:
@@ -295,7 +300,7 @@ class LocalService:
                 first = FirstStart(f"{desired.member_name}={desired.peer_url}", "new")
                 self._data.create(token, self.storage)
                 self._start_first(first)
-                self._store.change(founded_token=token)
+                self._store.member.change(founded_token=token)
             case AddLearner(peer_url):
                 self._admin.add_learner(urls, peer_url)
             case StartJoiner():
@@ -311,7 +316,9 @@ class LocalService:
             case Promote(member_id, wait_s):
                 self._admin.promote_within(urls, member_id, wait_s)
             case HandOver(member_id):
-                self._admin.transfer_leadership(self._store.load().serving_url, member_id)
+                self._admin.transfer_leadership(
+                    self._store.addresses.load().serving_url, member_id
+                )
             case RemoveMember(member_id):
                 self._admin.remove_member(urls, member_id)
             case UpdateMember(member_id, peer_url):
@@ -325,7 +332,7 @@ class LocalService:
             case FinishRepair() if view is not None:
                 repair.finish(self.machine, self._maintenance, view, self._desired.member_name)
             case CompactHistory() | Defragment() | DisarmNoSpace() if view is not None:
-                space.reclaim(self._store, self._maintenance, step, view)
+                space.reclaim(self._store.space, self._maintenance, step, view)
             case DropFormerCopy():
                 self._data.drop_former()
             case StopForRebuild(rebuild_id):
@@ -339,7 +346,7 @@ class LocalService:
             case EndLostRestore():
                 restoring.end_lost(self.machine, self.storage)
             case GiveUpRestore(restore_id, reason):
-                if not restoring.give_up(self._store, restore_id, reason):
+                if not restoring.give_up(self._store.storage, restore_id, reason):
                     self._swap_restored(restore_id)
 
     def _start_joiner(self, urls: Sequence[str]) -> None:
@@ -358,13 +365,13 @@ class LocalService:
         self._start_first(FirstStart(cluster, "existing"))
 
     def _start_first(self, first: FirstStart) -> None:
-        self._store.change(first_start=first, force_alone=False)
+        self._store.member.change(first_start=first, force_alone=False)
         self._start()
 
     def _start(self) -> None:
         self._data.take_up(self.storage)
         self._data.keep_usable(self._desired.token, self.storage)
-        if self._store.load().force_alone:
+        if self._store.member.load().force_alone:
             if not self._start_alone():
                 reason = self._service.read_last_words()
                 raise NeedsOperator(
@@ -379,10 +386,12 @@ class LocalService:
 
     def _forget_start_mode(self) -> None:
         """Take away what was for one start: a second forced one would leave the other members."""
-        memory = self._store.load()
-        if memory.first_start is not None or memory.force_alone:
-            started_with = self._fingerprint if memory.started_with == self._fingerprint else ""
-            self._store.change(first_start=None, force_alone=False, started_with=started_with)
+        member = self._store.member.load()
+        if member.first_start is not None or member.force_alone:
+            started_with = self._fingerprint if member.started_with == self._fingerprint else ""
+            self._store.member.change(
+                first_start=None, force_alone=False, started_with=started_with
+            )
             self._write_config()
 
     def _free_ports(self) -> None:
@@ -393,10 +402,12 @@ class LocalService:
 
     def _remember_start(self) -> None:
         self._free_ports()
-        start = moves.describe_start(self._store.load(), self._desired)
-        self._store.change(
-            started_with=self._fingerprint, internal_error="", stopped_for=(), **start
-        )
+        with self._store.transaction():
+            moves.record_start(self._store.addresses, self._desired)
+            self._store.member.change(started_with=self._fingerprint)
+            self._store.metrics.change(internal_error="")
+            self._store.rebuild.change(stopped_for=())
+            self._store.absence.change(no_quorum_since_s=0)
 
     def _restart(self, view: ClusterView | None) -> None:
         if view is not None:
@@ -404,7 +415,9 @@ class LocalService:
         self._store.demand_room()  # a full disk fails here, while the member serves
         if self._target is not None:
             self._move_data(self._target)
-        self._store.change(started_with="")  # the files count once the former process is gone
+        self._store.member.change(
+            started_with=""
+        )  # the files count once the former process is gone
         self._write_for_start()
         if not self._service.restart(when_stopped=self._remember_start):
             raise Retry("the engine is restarting")
@@ -424,7 +437,7 @@ class LocalService:
             damage_file.forget(self._paths.data)
         if failure:
             logger.error("the engine %s has failed: %s", staged, failure)
-        self._store.change(failed_build=staged, failed_attempt=step.attempt, failure=failure)
+        self._store.trial.change(failed_build=staged, failed_attempt=step.attempt, failure=failure)
 
     def _try_staged(self, step: UpgradeMember, view: ClusterView | None) -> str:
         """Restart the member with the staged engine, and keep that or return; say why it failed."""
@@ -477,11 +490,11 @@ class LocalService:
 
     def _force_alone(self, rebuild_id: str) -> None:
         self._data.take_up(self.storage)
-        self._store.change(force_alone=True)
+        self._store.member.change(force_alone=True)
         is_serving = self._start_alone()
         self._forget_start_mode()
         state = RebuildState.REBUILT if is_serving else RebuildState.FAILED
-        self._store.change(rebuild_id=rebuild_id, rebuild_state=state.value)
+        self._store.rebuild.change(rebuild_id=rebuild_id, rebuild_state=state.value)
 
     def _start_alone(self) -> bool:
         """Start with the flag that removes all others, which stays until the member has served."""
@@ -507,16 +520,18 @@ class LocalService:
         home = self._data.choose_home(storage)
         self._data.demand_engine(home, self._engine.name)
         # Before the mark: data of ours that is not forced would wait for its former members.
-        self._store.change(home=str(home), home_was_mount=home.is_mount(), force_alone=True)
+        with self._store.transaction():
+            self._store.storage.change(home=str(home), home_was_mount=home.is_mount())
+            self._store.member.change(force_alone=True)
         self._data.link(home)
         self._data.mark(home, token)
-        self._store.change(founded_token=token)
+        self._store.member.change(founded_token=token)
 
     def note_outlived(self, rebuild_id: str) -> None:
         self._data.note_outlived(self.storage, rebuild_id)
 
     def _swap_restored(self, restore_id: str) -> None:
-        if self._store.load().force_alone:  # that was for adopted data which does not start
+        if self._store.member.load().force_alone:  # that was for adopted data which does not start
             self._forget_start_mode()
         self._write_for_start()
         restoring.swap_restored(self.machine, self._desired.client_url, self.storage, restore_id)

@@ -2,21 +2,21 @@
 
 from etcd_charm.cluster.facts import ClusterView
 from etcd_charm.workload import cluster_view, probes
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import MetricState, StatePart
 from kvclient import ClientTLS
 
 
-def check_own(file: StateStore, tls: ClientTLS) -> None:
+def check_own(part: StatePart[MetricState], url: str, tls: ClientTLS) -> None:
     """Probe this unit's member if it has counted internal errors, and remember what fails.
 
     A client's malformed request counts too, so the count alone proves nothing. Probing in every hook would
     fill the engine's log and the audit log.
     """
-    memory = file.load()
-    count = probes.count_internal_errors(memory.serving_url, tls) if memory.serving_url else None
-    if count is None or (count == memory.internal_errors and not memory.internal_error):
+    last = part.load()
+    count = probes.count_internal_errors(url, tls) if url else None
+    if count is None or (count == last.internal_errors and not last.internal_error):
         return
-    file.note(internal_errors=count, internal_error=_probe(memory.serving_url, tls))
+    part.note(internal_errors=count, internal_error=_probe(url, tls))
 
 
 def check_all(view: ClusterView, tls: ClientTLS) -> dict[str, str]:

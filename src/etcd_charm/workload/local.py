@@ -23,7 +23,7 @@ def open_workload(paths: Paths) -> Workload:
         maintenance=maintenance,
         certificates=KeyFiles(paths),
         snapshots=LocalSnapshots(service),
-        archive=LocalArchive(paths, store),
+        archive=LocalArchive(paths, store.bucket),
         host=LocalHost(paths, store),
         store=store,
     )

@@ -53,7 +53,7 @@ class LocalHost:
         removal.remove_unit(self._machine, unit)
 
     def drop_leftovers(self) -> None:
-        leftovers.drop(self._paths, self._store.load())
+        leftovers.drop(self._paths, self._store.storage.load())
 
     def check_options(
         self, unit: str, settings: Settings, addresses: Addresses
@@ -62,7 +62,7 @@ class LocalHost:
             host.ensure_system_user(USER, self._paths.var)
         calendar = schedule.find_flaw(self._paths, unit, settings.snapshot_schedule)
         metrics_port = charm_metrics.read_port(self._paths)
-        clash = moves.find_clash(self._store.load(), settings)
+        clash = moves.find_clash(self._store.addresses.load(), settings)
         return (*listeners.find_taken(settings, addresses, metrics_port), *clash, *calendar)
 
     def watch_options(self, *, is_wanted: bool, has_changed: bool = False) -> None:

@@ -53,7 +53,7 @@ def inspect(machine: Machine) -> ManualWork:
     Raises:
         Retry: systemd does not answer.
     """
-    home, unit = machine.store.load().home, machine.service.show(*PROPERTIES)
+    home, unit = machine.store.storage.load().home, machine.service.show(*PROPERTIES)
     # The state file may have been deleted along with the data.
     data, pid = Path(home) / DATA if home else machine.paths.data, unit.get("MainPID", "0")
     if home and (stray := _find_stray(machine, data, unit)):
@@ -73,7 +73,7 @@ def inspect(machine: Machine) -> ManualWork:
 
 def runs_with_edits(machine: Machine) -> bool:
     """Whether the running process has read settings that somebody changed by hand."""
-    paths, state = machine.paths, machine.store.load()
+    paths, state = machine.paths, machine.store.report.load()
     files = (paths.config, paths.find_unit_file(machine.engine.service))
     edited = [file for file in files if find_edit(paths, state, file) is Notice.CONFIG]
     if not edited or not machine.service.is_running():
@@ -88,10 +88,10 @@ def note_replaced_data(machine: Machine) -> None:
     member = machine.paths.data / "member"
     with suppress(host.ProgramFailed):
         created = host.run_program(["stat", "--format=%W", str(member)]).strip()
-        if machine.store.load().data_created not in ("", created):
+        if machine.store.storage.load().data_created not in ("", created):
             logger.warning("%s was replaced outside the charm", member)
             machine.store.add_notice(Notice.DATA)
-        machine.store.note(data_created=created)
+        machine.store.storage.note(data_created=created)
 
 
 def _find_stop(paths: Paths, data: Path, unit: Mapping[str, str]) -> ManualStop | None:
@@ -103,9 +103,7 @@ def _find_stop(paths: Paths, data: Path, unit: Mapping[str, str]) -> ManualStop 
     was_checked = unit.get("ConditionTimestampMonotonic", "0") != "0"
     was_refused = was_checked and unit.get("ConditionResult") == "no"
     if was_refused and not _holds_member(data):
-        return (
-            None  # somebody tried to start it on an empty directory, which takes the charm's help
-        )
+        return None  # only the charm can start a member on an empty directory
     if not was_refused and not paths.last_stop.exists():
         return None
     folders = [one for one in data.parent.glob("[!.]*") if one.is_dir()]
@@ -118,7 +116,7 @@ def _find_stop(paths: Paths, data: Path, unit: Mapping[str, str]) -> ManualStop 
 
 
 def _find_stray(machine: Machine, data: Path, unit: Mapping[str, str]) -> StrayData | None:
-    paths, former = machine.paths, machine.store.load().former_home
+    paths, former = machine.paths, machine.store.storage.load().former_home
     configured = find_data_dir(paths.config.read_bytes()) if paths.config.is_file() else None
     used = Path(os.path.realpath(configured or paths.data))
     if not _holds_member(used) or (former and used == Path(os.path.realpath(former), DATA)):

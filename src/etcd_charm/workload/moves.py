@@ -7,9 +7,8 @@ turn to restart, and members that all listened only where nobody looks for them 
 leader, which alone can change the list.
 """
 
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 from etcd_charm.cluster.facts import ClusterView
@@ -17,7 +16,7 @@ from etcd_charm.cluster.notices import Notice
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.workload.engines.interface import Addresses, Wanted
 from etcd_charm.workload.machine import host, listeners
-from etcd_charm.workload.machine.state import StateStore, UnitState
+from etcd_charm.workload.machine.state import AddressState, StatePart, StateStore
 from etcdwire.data_classes import frozen
 
 
@@ -37,28 +36,28 @@ class FormerListeners:
 NOWHERE: Final = FormerListeners()
 
 
-def find_former(memory: UnitState, wanted: Wanted) -> FormerListeners:
+def find_former(known: AddressState, wanted: Wanted) -> FormerListeners:
     """Return where clients and members may still look for this one, other than where it is to be.
 
     A place that the machine has lost, or that another program has taken, is left out.
     """
     settings, addresses = wanted.settings, wanted.addresses
-    client_port, peer_port = memory.serving_ports
-    client_bind, peer_bind = memory.serving_binds
+    client_port, peer_port = known.serving_ports
+    client_bind, peer_bind = known.serving_binds
     present = (
         settings.client_port,
         settings.peer_port,
         addresses.client_bind,
         addresses.peer_bind,
     )
-    has_announced = memory.announced_url in ("", wanted.peer_url)
+    has_announced = known.announced_url in ("", wanted.peer_url)
     if has_announced and (client_port, peer_port, client_bind, peer_bind) == present:
         return NOWHERE
     own = host.list_addresses()
-    if memory.announced_url == wanted.peer_url:
+    if known.announced_url == wanted.peer_url:
         peer_port, peer_bind = settings.peer_port, addresses.peer_bind
-    elif memory.announced_url:
-        announced = urlsplit(memory.announced_url)
+    elif known.announced_url:
+        announced = urlsplit(known.announced_url)
         peer_port = announced.port or peer_port
         # A translated address is none of the machine's: then it is where it listened last.
         peer_bind = announced.hostname if announced.hostname in own else peer_bind
@@ -75,14 +74,14 @@ def find_former(memory: UnitState, wanted: Wanted) -> FormerListeners:
     )
 
 
-def find_clash(memory: UnitState, settings: Settings) -> tuple[Problem, ...]:
+def find_clash(known: AddressState, settings: Settings) -> tuple[Problem, ...]:
     """Find a port for clients at which other members still look for this one.
 
     It cannot take both. Of two members neither leads without the other, so nobody could change the
     member list. The same holds for more of them once their machines have lost power together.
     """
-    port = urlsplit(memory.announced_url).port
-    if len(memory.doors) <= 1 or port is None or settings.peer_port == port:
+    port = urlsplit(known.announced_url).port
+    if len(known.last_known_endpoints) <= 1 or port is None or settings.peer_port == port:
         return ()
     reason = (
         f"members use {port} until now: set management_port first, and this once they have moved"
@@ -99,36 +98,35 @@ def list_more(own_url: str, wanted: Wanted | None) -> tuple[str, ...]:
     return (wanted.client_url,) if own_url and wanted is not None else ()
 
 
-def note_places(memory: StateStore, view: ClusterView, wanted: Wanted | None) -> None:
+def note_places(store: StateStore, view: ClusterView, wanted: Wanted | None) -> None:
     """Remember where the member list has the clients' URLs, and where members reach this one."""
-    known = memory.load()
+    known = store.addresses.load()
     if view.has_quorum:
-        doors = tuple(sorted(url for member in view.members for url in member.client_urls))
-        if (doors, view.cluster_id) != (known.doors, known.doors_cluster_id):
-            memory.note(doors=doors, doors_cluster_id=view.cluster_id)
+        endpoints = tuple(sorted(url for member in view.members for url in member.client_urls))
+        store.addresses.note(last_known_endpoints=endpoints, last_known_cluster_id=view.cluster_id)
     if wanted is None:
         return
     urls = next((m.peer_urls for m in view.members if m.name == wanted.member_name), ())
     announced = wanted.peer_url if wanted.peer_url in urls else next(iter(urls), "")
     if announced not in ("", known.announced_url):
-        memory.change(announced_url=announced)
-        is_same_cluster = view.has_quorum and view.cluster_id == known.doors_cluster_id
+        store.addresses.change(announced_url=announced)
+        is_same_cluster = view.has_quorum and view.cluster_id == known.last_known_cluster_id
         if is_same_cluster and known.announced_url == wanted.peer_url:
-            memory.add_notice(Notice.PEER_URL)
+            store.add_notice(Notice.PEER_URL)
 
 
-def has_lost_address(memory: UnitState, wanted: Wanted | None) -> bool:
+def has_lost_address(known: AddressState, wanted: Wanted | None) -> bool:
     """Whether the member was started for an address that Juju and the machine have both given up."""
     if wanted is None:
         return False
     present = (wanted.addresses.client, wanted.addresses.peer)
-    return any(map(_is_lost, set(memory.serving_addresses[:2]).difference(present)))
+    return any(map(_is_lost, set(known.serving_addresses[:2]).difference(present)))
 
 
-def is_listed_elsewhere(memory: UnitState) -> bool:
+def is_listed_elsewhere(known: AddressState) -> bool:
     """Whether the member list last had this member at an address that it has lost."""
-    listed = urlsplit(memory.announced_url).hostname or ""
-    return listed not in ("", *memory.serving_addresses) and _is_lost(listed)
+    listed = urlsplit(known.announced_url).hostname or ""
+    return listed not in ("", *known.serving_addresses) and _is_lost(listed)
 
 
 def _is_lost(address: str) -> bool:
@@ -136,29 +134,28 @@ def _is_lost(address: str) -> bool:
     return bool(own) and address not in own
 
 
-def add_former(memory: UnitState, addresses: Addresses) -> Addresses:
+def add_former(known: AddressState, addresses: Addresses) -> Addresses:
     """Add where members and clients may still go."""
-    starts = (memory.serving_addresses, memory.former_addresses)
+    starts = (known.serving_addresses, known.former_addresses)
     peers = {
-        urlsplit(memory.announced_url).hostname or "",
+        urlsplit(known.announced_url).hostname or "",
         *(start[1] for start in starts if start),
     }
     peers -= {"", addresses.peer}
-    known = peers.union(*starts) - {"", *addresses.served}
-    own = host.list_addresses() if known or peers else frozenset()
+    former = peers.union(*starts) - {"", *addresses.served}
+    own = host.list_addresses() if former or peers else frozenset()
     return replace(
-        addresses, former=tuple(sorted(known & own)), former_peers=tuple(sorted(peers & own))
+        addresses, former=tuple(sorted(former & own)), former_peers=tuple(sorted(peers & own))
     )
 
 
-def describe_start(memory: UnitState, wanted: Wanted) -> Mapping[str, Any]:
-    """Return what to remember of an engine that starts now."""
+def record_start(part: StatePart[AddressState], wanted: Wanted) -> None:
+    """Record where a member that is about to start will listen."""
     addresses, settings = wanted.addresses, wanted.settings
-    return {
-        "serving_url": wanted.client_url,
-        "serving_ports": (settings.client_port, settings.peer_port),
-        "serving_binds": (addresses.client_bind, addresses.peer_bind),
-        "serving_addresses": (addresses.client, addresses.peer, addresses.applications),
-        "former_addresses": memory.serving_addresses,
-        "no_quorum_since_s": 0,
-    }
+    part.change(
+        serving_url=wanted.client_url,
+        serving_ports=(settings.client_port, settings.peer_port),
+        serving_binds=(addresses.client_bind, addresses.peer_bind),
+        serving_addresses=(addresses.client, addresses.peer, addresses.applications),
+        former_addresses=part.load().serving_addresses,
+    )

@@ -18,12 +18,12 @@ def stop(machine: Machine, rebuild_id: str, token: str, storage: Path | None) ->
     """
     machine.service.stop()
     position = _read_position(machine, token, storage)
-    machine.store.change(
+    machine.store.rebuild.change(
         rebuild_id=rebuild_id,
         rebuild_state=RebuildState.STOPPED.value,
         log_term=position.term,
         log_index=position.index,
-        stopped_for=(*machine.store.load().stopped_for, rebuild_id),
+        stopped_for=(*machine.store.rebuild.load().stopped_for, rebuild_id),
     )
 
 

@@ -15,7 +15,7 @@ logger = logging.getLogger(__name__)
 def recover(machine: Machine, known: KnownMember, storage: Path | None) -> None:
     """Rewrite what is missing. If the disk refuses that, the guard protects the data meanwhile."""
     with suppress(OSError):
-        if not machine.store.load().home:
+        if not machine.store.storage.load().home:
             _recover_state(machine, known, storage)
         if machine.data.read_state(known.token, storage) is DataState.FOREIGN:
             _recover_token(machine, known, machine.data.choose_home(storage))
@@ -33,13 +33,10 @@ def _recover_state(machine: Machine, known: KnownMember, storage: Path | None) -
     linked = machine.paths.data.resolve().parent  # a move to storage leaves a copy for a while
     home = linked if linked in homes else homes[0]
     logger.warning("rebuilding %s: this unit's member is in %s", machine.paths.memory, home)
-    machine.store.change(
-        home=str(home),
-        home_was_mount=home.is_mount(),
-        engine=known.engine,
-        serving_url=known.client_url,
-        paused=known.is_paused,
-    )
+    with machine.store.transaction():
+        machine.store.storage.change(home=str(home), home_was_mount=home.is_mount())
+        machine.store.member.change(engine=known.engine, paused=known.is_paused)
+        machine.store.addresses.change(serving_url=known.client_url)
 
 
 def _recover_token(machine: Machine, known: KnownMember, home: Path) -> None:

@@ -17,7 +17,7 @@ from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.engines import etcd_crashes, log_heads
 from etcd_charm.workload.interfaces import Maintenance
 from etcd_charm.workload.machine import damage_file
-from etcd_charm.workload.machine.state import UnitState
+from etcd_charm.workload.machine.state import RepairState
 from etcd_charm.workload.machine.storage import DATA
 
 logger = logging.getLogger(__name__)
@@ -46,7 +46,7 @@ def inspect_data(
     damage = damage_file.read(data)
     if manual.has_lost_files:
         damage = Damage(Cause.DAMAGED, "its files were moved, replaced or deleted while it ran")
-    if machine.store.load().data_created and not any(data.glob("member/*")):
+    if machine.store.storage.load().data_created and not any(data.glob("member/*")):
         damage = damage or Damage(Cause.DAMAGED, "the directory `member` is missing or empty")
     if damage is None and is_ready and _find_missing_file(data):
         time.sleep(REPLACE_S)
@@ -69,7 +69,7 @@ def _find_missing_file(data: Path) -> Damage | None:
 def _diagnose_crash(machine: Machine) -> Damage | None:
     """Return the damage that keeps a member from starting, where the engine leaves no file."""
     data = machine.paths.data
-    has_served = machine.store.load().first_start is None
+    has_served = machine.store.member.load().first_start is None
     if has_served and (data / "member").is_dir() and (missing := _find_missing_file(data)):
         return missing
     if machine.engine.name == "etcd":
@@ -77,10 +77,10 @@ def _diagnose_crash(machine: Machine) -> Damage | None:
     return None
 
 
-def read_history(memory: UnitState) -> Repairs:
+def read_history(state: RepairState) -> Repairs:
     """Return this machine's repairs."""
-    started = ((int(member_id, 16), at_s) for member_id, at_s in memory.repairs.items())
-    return Repairs(memory.is_repairing, tuple(sorted(started)))
+    started = ((int(member_id, 16), at_s) for member_id, at_s in state.repairs.items())
+    return Repairs(state.is_repairing, tuple(sorted(started)))
 
 
 def begin(machine: Machine, step: BeginRepair) -> None:
@@ -94,10 +94,10 @@ def begin(machine: Machine, step: BeginRepair) -> None:
     machine.service.stop()
     if step.damage.cause is not Cause.EMPTY:
         damage_file.write(machine.paths.data, step.damage)
-    now_s, known = int(time.time()), machine.store.load().repairs
+    now_s, known = int(time.time()), machine.store.repair.load().repairs
     recent = {member_id: at_s for member_id, at_s in known.items() if now_s - at_s < WINDOW_S}
     recent.setdefault(f"{step.member_id:x}", now_s)
-    machine.store.change(repairs=recent, is_repairing=True)
+    machine.store.repair.change(repairs=recent, is_repairing=True)
 
 
 def finish(machine: Machine, members: Maintenance, view: ClusterView, name: str) -> None:
@@ -108,7 +108,7 @@ def finish(machine: Machine, members: Maintenance, view: ClusterView, name: str)
             shutil.rmtree(copy, ignore_errors=True)
     elif copies:
         logger.warning("keeping the copies of earlier repairs: the new data is not verified")
-    machine.store.change(is_repairing=False)
+    machine.store.repair.change(is_repairing=False)
 
 
 def _has_same_data(members: Maintenance, view: ClusterView, name: str) -> bool:

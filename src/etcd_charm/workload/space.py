@@ -9,7 +9,7 @@ from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace
 from etcd_charm.cluster.usage import EarlyCompaction, Usage, add_sample, estimate_growth
 from etcd_charm.workload.admin import order_urls
 from etcd_charm.workload.interfaces import Maintenance
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import SpaceState, StatePart
 from etcd_charm.workload.member_metrics import read_gauge
 
 SHORT_HISTORY_S: Final = 3600
@@ -18,40 +18,38 @@ RECENT_S: Final = 300
 """Time to finish a paged list or to revert a mistake, as in raftkvd."""
 
 
-def measure(file: StateStore, metrics: bytes) -> Usage:
+def measure(part: StatePart[SpaceState], metrics: bytes, engine: str) -> Usage:
     """Return the usage in a member's metrics, and remember its size for the trend."""
-    memory, now_s = file.load(), int(time.time())
+    state, now_s = part.load(), int(time.time())
     in_use = "etcd_mvcc_db_total_size_in_use_in_bytes"
-    live_bytes = read_gauge(
-        metrics, in_use if memory.engine == "etcd" else "raftkv_live_data_bytes"
-    )
-    known = {int(at_s): size for at_s, size in memory.live_sizes.items()}
+    live_bytes = read_gauge(metrics, in_use if engine == "etcd" else "raftkv_live_data_bytes")
+    known = {int(at_s): size for at_s, size in state.live_sizes.items()}
     samples = add_sample(known, now_s, live_bytes) if live_bytes else known
     revision = read_gauge(metrics, "etcd_debugging_mvcc_current_revision")
-    revisions = {at_s: one for at_s, one in memory.revisions.items() if int(at_s) in samples}
+    revisions = {at_s: one for at_s, one in state.revisions.items() if int(at_s) in samples}
     if samples != known:
-        if now_s in samples and memory.engine == "etcd":
+        if now_s in samples and engine == "etcd":
             revisions[str(now_s)] = revision
         sizes = {str(at_s): size for at_s, size in samples.items()}
-        file.note(live_sizes=sizes, revisions=revisions)
+        part.note(live_sizes=sizes, revisions=revisions)
     settled_s = max((at_s for at_s in samples if now_s - at_s >= RECENT_S), default=0)
     settled = revisions.get(str(settled_s), 0)
     smallest = min((size for at_s, size in samples.items() if at_s >= settled_s), default=0)
-    was_compacted = 0 <= now_s - memory.compacted_s < SHORT_HISTORY_S
+    was_compacted = 0 <= now_s - state.compacted_s < SHORT_HISTORY_S
     return Usage(
         live_bytes=live_bytes,
         growth_bytes_per_hour=estimate_growth(samples) if live_bytes else 0,
         is_history_short=was_compacted or bool(read_gauge(metrics, "raftkv_history_shortened")),
         compacted_revision=max(0, read_gauge(metrics, "etcd_debugging_mvcc_compact_revision")),
-        early_compaction=EarlyCompaction(memory.compacted_s, memory.compacted_from_bytes),
-        upkeep_failed_s=memory.upkeep_failed_s,
+        early_compaction=EarlyCompaction(state.compacted_s, state.compacted_from_bytes),
+        upkeep_failed_s=state.upkeep_failed_s,
         settled_revision=settled if settled <= revision else 0,  # else it was restored
         recent_growth_bytes=max(live_bytes - smallest, 0),
     )
 
 
 def reclaim(
-    file: StateStore,
+    part: StatePart[SpaceState],
     members: Maintenance,
     step: CompactHistory | Defragment | DisarmNoSpace,
     view: ClusterView,
@@ -66,7 +64,7 @@ def reclaim(
         match step:
             case CompactHistory(revision, in_use_bytes):
                 members.compact(urls, revision, physical=True)
-                file.note(compacted_s=int(time.time()), compacted_from_bytes=in_use_bytes)
+                part.note(compacted_s=int(time.time()), compacted_from_bytes=in_use_bytes)
                 members.save_applied_index(urls)  # etcd counts freed pages at its next write
             case Defragment(member_id):
                 (member,) = (one for one in view.members if one.member_id == member_id)
@@ -76,5 +74,5 @@ def reclaim(
                 members.disarm_alarms(urls, only_nospace=True)
                 members.save_applied_index(urls)
     except Retry:
-        file.note(upkeep_failed_s=int(time.time()))
+        part.note(upkeep_failed_s=int(time.time()))
         raise

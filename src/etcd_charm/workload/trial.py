@@ -41,7 +41,7 @@ class Verdict:
     has_started: bool = True
 
 
-def stage(engine: Engine, supplies: Supplies, file: StateStore) -> str:
+def stage(engine: Engine, supplies: Supplies, store: StateStore) -> str:
     """Install an engine beside the current one; return its version.
 
     Raises:
@@ -52,26 +52,27 @@ def stage(engine: Engine, supplies: Supplies, file: StateStore) -> str:
     except NeedsOperator:
         engine.builds.unstage()
         raise
-    memory = file.load()
-    if memory.force_alone:  # adopted data that does not start may need this very build
+    if (
+        store.member.load().force_alone
+    ):  # adopted data that does not start may need this very build
         engine.builds.activate()
-    if memory.failed_build not in ("", engine.builds.staged.name):
-        file.change(failed_build="", failed_attempt=0, failure="")
+    if store.trial.load().failed_build not in ("", engine.builds.staged.name):
+        store.trial.change(failed_build="", failed_attempt=0, failure="")
     return version
 
 
 def read_upgrade(machine: Machine) -> Upgrade:
     """Return the current and the staged build, and how the staged one has fared."""
-    memory, builds = machine.store.load(), machine.engine.builds
-    has_failed = memory.failed_build == builds.staged.name
+    last, builds = machine.store.trial.load(), machine.engine.builds
+    has_failed = last.failed_build == builds.staged.name
     return Upgrade(
         builds.current.name,
         read_version(builds.current),
         builds.staged.name,
         read_version(builds.staged),
         is_on_trial=is_under_way(machine),
-        failure=memory.failure if has_failed else "",
-        attempt=memory.failed_attempt if has_failed else 0,
+        failure=last.failure if has_failed else "",
+        attempt=last.failed_attempt if has_failed else 0,
         is_rollback=builds.is_rollback,
     )
 

@@ -50,11 +50,11 @@ class CertifiedMachine(WholeMachine):
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         self._demand_room()
         now = to_time(self.model.now_s)
-        self.keys.renew(is_wanted=self.store.load().renews)
+        self.keys.renew(is_wanted=self.store.certificates.load().renews)
         authority = self.keys.write(wanted, now)
         requests = self.keys.keep_requests(wanted, now)
         self.keys.renew(is_wanted=False)
-        self.store.change(renews=False)
+        self.store.certificates.change(renews=False)
         self._read_files()
         prepared = super().prepare(wanted, storage)
         return replace(prepared, server_authority=authority, requests=requests)

@@ -45,7 +45,7 @@ from etcd_charm.workload.engines.interface import (
     SnapshotFile,
     Wanted,
 )
-from etcd_charm.workload.machine.state import UnitState
+from etcd_charm.workload.machine.state import Values
 from tests.simulation.charm.harm import check_harmless
 from tests.unit.etcd_charm.fake_engine import FakeEngine, FakeStateStore
 
@@ -67,13 +67,13 @@ class ActorStore(FakeStateStore):
         super().__init__()
         self._model, self._actor = model, actor
 
-    def load(self) -> UnitState:
-        return replace(self.state, paused=self._actor.is_paused, has_left=self._actor.has_left)
+    def load(self) -> Values:
+        return self.state | {"paused": self._actor.is_paused, "has_left": self._actor.has_left}
 
-    def save(self, state: UnitState) -> None:
-        if state.options != self.state.options:
+    def save(self, state: Values) -> None:
+        if state["options"] != self.state["options"]:
             self._model.note_options()
-        self._actor.is_paused, self._actor.has_left = state.paused, state.has_left
+        self._actor.is_paused, self._actor.has_left = state["paused"], state["has_left"]
         self.state = state
 
 

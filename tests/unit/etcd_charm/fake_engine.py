@@ -69,7 +69,7 @@ from etcd_charm.workload.engines.interface import (
     Wanted,
 )
 from etcd_charm.workload.interfaces import Workload
-from etcd_charm.workload.machine.state import StateStore, UnitState
+from etcd_charm.workload.machine.state import StateStore, Values
 from etcdwire import errors
 from etcdwire.changes.segments import decode_segment, name_segment
 from etcdwire.messages import KeyValue, RangeRequest, RangeResponse
@@ -112,12 +112,13 @@ class FakeKeys:
 
 class FakeStateStore(StateStore):
     def __init__(self) -> None:
-        self.state = UnitState()
+        super().__init__(Path("/nonexistent"))
+        self.state = self.defaults
 
-    def load(self) -> UnitState:
+    def load(self) -> Values:
         return self.state
 
-    def save(self, state: UnitState) -> None:
+    def save(self, state: Values) -> None:
         self.state = state
 
 
@@ -259,7 +260,7 @@ class FakeEngine:
         return EngineFacts(
             server_names=frozenset(served) - self.unsigned,
             is_running=self.is_running,
-            is_paused=self.store.load().paused,
+            is_paused=self.store.member.load().paused,
             disk=self.disk,
             expires_in_days=self.expires_in_days,
             client_url=self.client_url,
@@ -271,7 +272,7 @@ class FakeEngine:
             damage=self.damage if self.data is DataState.DAMAGED else None,
             started_with=self.started_with,
             founded_token=self.founded_token,
-            has_left=self.store.load().has_left,
+            has_left=self.store.member.load().has_left,
             restore_id=self.restored[-1].restore_id if self.restored else "",
             restore_state=self.restore_state,
             has_swapped=self.has_swapped,

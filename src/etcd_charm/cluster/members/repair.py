@@ -148,13 +148,10 @@ def _decide_without_majority(facts: Facts, damage: Damage) -> Plan:
     if _is_only_copy(facts):
         lost = Code.DATA_LOST.report(f"{damage}, and no other member has a copy")
         return Plan(blocked=replace(lost, remedy=SALVAGE) if can_salvage(facts) else lost)
-    if (
-        view is not None
-        and (
-            view.has_quorum or not has_lost_files
-        )  # the others may answer without their files too
-        and sum(one.is_reachable for one in facts.other_voters) > len(view.voters) // 2
-    ):
+    # Without a quorum, the others may have lost their files too and still answer.
+    can_wait = view is not None and (view.has_quorum or not has_lost_files)
+    reachable = sum(one.is_reachable for one in facts.other_voters)
+    if view is not None and can_wait and reachable > len(view.voters) // 2:
         reason = f"{damage}: waiting for a healthy majority"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, ELECTION_RETRY_S))
     cause = FILES_LOST if has_lost_files else str(damage)

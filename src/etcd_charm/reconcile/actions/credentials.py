@@ -189,9 +189,9 @@ def _remember(context: ActionContext, certificate: str, role: str) -> None:
     relation = find_peer_relation(charm.model)
     if relation is None:
         raise ActionRefused("there is no peer relation yet")
-    lost = credentials.list_unrecorded(charm, relation, workload.store.load().issued)
+    lost = credentials.list_unrecorded(charm, relation, workload.store.certificates.load().issued)
     new = credentials.add_issued(lost, [credentials.describe_issued(certificate, role)])
-    workload.store.change(issued=bags.encode_issued(new))
+    workload.store.certificates.change(issued=bags.encode_issued(new))
     context.reconciler.wake("a certificate was issued")
     credentials.record_issued(charm, relation, new)
 
@@ -279,7 +279,7 @@ def list_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
 def rotate_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
     if context.reconciler.read_juju().is_dying:
         raise ActionRefused("this unit is leaving: it keeps its certificates until it is gone")
-    context.workload.store.change(renews=True)
+    context.workload.store.certificates.change(renews=True)
     context.carry_out()
     event.set_results({"output": context.reconciler.describe().message})
     related = context.reconciler.read_juju().related_server

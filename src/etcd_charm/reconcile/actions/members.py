@@ -265,7 +265,7 @@ def _remember_pause(context: ActionContext, *, was_running: bool) -> str:
     try:
         if not was_running:  # no plan has stopped it, so its machine would start it at boot
             context.workload.service.stop()
-        context.workload.store.change(paused=True)
+        context.workload.store.member.change(paused=True)
     except OSError as error:
         if was_running:  # no hook starts it while the disk is full
             context.workload.service.start()
@@ -291,7 +291,7 @@ def _find_lost_quorum(context: ActionContext, event: ops.ActionEvent) -> str:
 
 
 def resume(context: ActionContext, event: ops.ActionEvent) -> None:
-    context.workload.store.change(paused=False)
+    context.workload.store.member.change(paused=False)
     context.workload.service.take_charge()
     context.carry_out()
     event.set_results({"output": context.reconciler.describe().message})

@@ -15,7 +15,7 @@ from etcd_charm.workload.engines.interface import Archiving, Replayed
 from etcd_charm.workload.machine import charm_metrics
 from etcd_charm.workload.machine.http_proxy import find_proxy
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import BucketState, StatePart
 from kvbackup.archiver.report import ArchiveReport, read_uploaded
 from kvbackup.storage.bucket import Bucket
 from kvbackup.storage.interface import Storage
@@ -32,21 +32,21 @@ REFUSED_HOLDS_S = 30
 class LocalArchive:
     """See `Archive` for each method."""
 
-    def __init__(self, paths: Paths, store: StateStore) -> None:
-        self._store = store
+    def __init__(self, paths: Paths, part: StatePart[BucketState]) -> None:
+        self._part = part
         self._paths = paths
 
     def open_store(self, bucket: Bucket) -> Storage:
         return _open_s3(bucket)
 
     def check_bucket(self, bucket: Bucket) -> str:
-        memory, now_s = self._store.load(), int(time.time())
+        last, now_s = self._part.load(), int(time.time())
         asked = hashlib.sha256(repr(astuple(bucket)).encode()).hexdigest()
-        holds_s = REFUSED_HOLDS_S if memory.bucket_problem else GOOD_HOLDS_S
-        if asked == memory.bucket_asked and 0 <= now_s - memory.bucket_asked_s < holds_s:
-            return memory.bucket_problem
+        holds_s = REFUSED_HOLDS_S if last.bucket_problem else GOOD_HOLDS_S
+        if asked == last.bucket_asked and 0 <= now_s - last.bucket_asked_s < holds_s:
+            return last.bucket_problem
         problem = _open_s3(bucket).find_problem()
-        self._store.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
+        self._part.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
         return problem
 
     def keep_archiver(self, unit: str, wanted: Archiving) -> None:

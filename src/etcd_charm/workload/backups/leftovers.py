@@ -9,10 +9,10 @@ from pathlib import Path
 
 from etcd_charm.workload.backups.restoring import PROOF, SCRATCH, UNPACKED, name_fresh
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.machine.state import UnitState
+from etcd_charm.workload.machine.state import StorageState
 
 
-def drop(paths: Paths, state: UnitState) -> None:
+def drop(paths: Paths, state: StorageState) -> None:
     """Delete them all. A restore that is prepared and recorded stays."""
     home = Path(state.home or paths.local)
     prepared = name_fresh(home, state.restore.restore_id) if state.restore else None

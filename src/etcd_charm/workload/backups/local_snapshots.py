@@ -60,9 +60,9 @@ class LocalSnapshots:
     def prepare_restore(
         self, wanted: Wanted, storage: Path | None, options: RestoreOptions
     ) -> RestoreReport:
-        restoring.demand_idle(self._service.machine.store.load())
+        restoring.demand_idle(self._service.machine.store.storage.load().restore)
         self._service.prepare(wanted, storage)
         return restoring.prepare_restore(self._service.machine, wanted, storage, options)
 
     def read_restore(self) -> RestoreReport:
-        return restoring.read_report(self._service.machine.store.load())
+        return restoring.read_report(self._service.machine.store.storage.load().restore)

@@ -38,7 +38,12 @@ from etcd_charm.workload.engines.interface import (
 from etcd_charm.workload.engines.service import Service, find_reason
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
-from etcd_charm.workload.machine.state import RestoreProgress, StateStore, UnitState
+from etcd_charm.workload.machine.state import (
+    RestoreProgress,
+    StatePart,
+    StateStore,
+    StorageState,
+)
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcdwire.data_classes import frozen
 from kvbackup.snapshot_files import SnapshotContent, lacks_hash
@@ -159,7 +164,7 @@ def prepare_restore(
         target=str(options.target),
         keeps_backup=options.keeps_backup,
     )
-    machine.store.change(restore=memory)
+    machine.store.storage.change(restore=memory)
     unserved = v2_target if v2_target.is_file() else None
     return RestoreReport(
         RestoreState.READY,
@@ -454,8 +459,7 @@ def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: 
     Raises:
         Retry: the engine is still starting.
     """
-    memory = machine.store.load()
-    order = memory.restore
+    order = machine.store.storage.load().restore
     if order is None or order.restore_id != restore_id:
         return
     home = machine.data.choose_home(storage)
@@ -471,13 +475,13 @@ def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: 
     if not machine.service.start():
         tries = order.tries + 1
         if machine.service.is_running() and tries < START_TRIES:
-            present = machine.store.load().restore or order
-            machine.store.change(restore=replace(present, tries=tries))
+            present = machine.store.storage.load().restore or order
+            machine.store.storage.change(restore=replace(present, tries=tries))
             raise Retry("restoring: the restored data is still being read")
         _put_back(machine, home, order)
         return
     _write_left_v2(machine, url, name_v2(home, restore_id))
-    machine.store.change(founded_token=order.token, has_left=False)
+    machine.store.member.change(founded_token=order.token, has_left=False)
     _finish(machine, order, RestoreState.RESTORED)
 
 
@@ -489,7 +493,7 @@ def _write_left_v2(machine: Machine, url: str, file: Path) -> None:
     Raises:
         Retry: they were not taken this time.
     """
-    order = machine.store.load().restore
+    order = machine.store.storage.load().restore
     if order is None or not file.is_file():
         return
     try:
@@ -497,7 +501,7 @@ def _write_left_v2(machine: Machine, url: str, file: Path) -> None:
             file.unlink()
     except (Retry, ValueError) as error:
         if order.tries + 1 < START_TRIES:
-            machine.store.change(restore=replace(order, tries=order.tries + 1))
+            machine.store.storage.change(restore=replace(order, tries=order.tries + 1))
             raise Retry(f"restoring: {error}") from error
         logger.warning("keys of v2 stay in %s, restore again to have them: %s", file, error)
 
@@ -514,7 +518,7 @@ def _keep_backup(machine: Machine, home: Path, order: RestoreProgress) -> bool:
         _finish(machine, order, RestoreState.FAILED, reason)
         _drop_prepared(home, order.restore_id)
         return False
-    machine.store.change(restore=replace(order, backup=str(backup)))
+    machine.store.storage.change(restore=replace(order, backup=str(backup)))
     return True
 
 
@@ -534,12 +538,14 @@ def _try_disk(machine: Machine, home: Path, order: RestoreProgress) -> bool:
 
 
 def _exchange(machine: Machine, home: Path, fresh: Path, storage: Path | None) -> None:
-    order = machine.store.load().restore
+    order = machine.store.storage.load().restore
     assert order is not None, "the caller has it"
     data = home / "data"
     former = home / f"aside-{order.restore_id}"
     # First: from now on only the swap itself, or its end, brings back data to serve from.
-    machine.store.change(restore=replace(order, former=str(former)), first_start=None)
+    with machine.store.transaction():
+        machine.store.storage.change(restore=replace(order, former=str(former)))
+        machine.store.member.change(first_start=None)
     if data.is_dir() and any(data.iterdir()):
         data.replace(former)
     machine.data.create(order.token, storage)
@@ -550,7 +556,7 @@ def _exchange(machine: Machine, home: Path, fresh: Path, storage: Path | None) -
 def _put_back(machine: Machine, home: Path, order: RestoreProgress) -> None:
     """The new data does not serve: the former data goes back, under its former token."""
     machine.service.stop()
-    order = machine.store.load().restore or order
+    order = machine.store.storage.load().restore or order
     data, former = home / "data", Path(order.former or home / "nothing")
     failed = name_failed(home, order.restore_id)
     if not failed.is_dir():
@@ -564,8 +570,8 @@ def _put_back(machine: Machine, home: Path, order: RestoreProgress) -> None:
 def _finish(
     machine: Machine, order: RestoreProgress, state: RestoreState, problem: str = ""
 ) -> None:
-    present = machine.store.load().restore or order
-    machine.store.change(restore=replace(present, state=state.value, problem=problem))
+    present = machine.store.storage.load().restore or order
+    machine.store.storage.change(restore=replace(present, state=state.value, problem=problem))
 
 
 def end_lost(machine: Machine, storage: Path | None) -> None:
@@ -573,7 +579,7 @@ def end_lost(machine: Machine, storage: Path | None) -> None:
 
     Data that is in its place stays there, the restored or the former: it may have served since.
     """
-    order = machine.store.load().restore
+    order = machine.store.storage.load().restore
     assert order is not None, "the step is for a machine that has swapped"
     home = machine.data.choose_home(storage)
     fresh = name_fresh(home, order.restore_id)
@@ -587,30 +593,31 @@ def end_lost(machine: Machine, storage: Path | None) -> None:
             _exchange(machine, home, fresh, storage)
         machine.data.mark(home, order.former_token)
         ended = replace(order, token=order.former_token, state=RestoreState.RESTORED.value)
-        machine.store.change(restore=ended, founded_token=order.former_token, has_left=False)
+        with machine.store.transaction():
+            machine.store.storage.change(restore=ended)
+            machine.store.member.change(founded_token=order.former_token, has_left=False)
 
 
-def give_up(file: StateStore, restore_id: str, reason: str) -> bool:
+def give_up(part: StatePart[StorageState], restore_id: str, reason: str) -> bool:
     """Mark a restore as failed that was prepared here; return `False` if it is swapped in already.
 
     A member that runs on the restored data may have served writes, even before it was ready within
     a hook's wait.
     """
-    order = file.load().restore
+    order = part.load().restore
     if order is None or order.restore_id != restore_id:
         return True
     if order.former:
         return False
     failed = replace(order, state=RestoreState.FAILED.value, problem=reason)
-    file.change(restore=failed)
-    if home := file.load().home:
+    part.change(restore=failed)
+    if home := part.load().home:
         _drop_prepared(Path(home), restore_id)
     return True
 
 
-def read_report(memory: UnitState) -> RestoreReport:
+def read_report(order: RestoreProgress | None) -> RestoreReport:
     """Return how far the last restore on this machine came."""
-    order = memory.restore
     if order is None:
         return RestoreReport()
     return RestoreReport(
@@ -622,25 +629,23 @@ def read_report(memory: UnitState) -> RestoreReport:
     )
 
 
-def has_swapped(memory: UnitState) -> bool:
+def has_swapped(order: RestoreProgress | None) -> bool:
     """Whether a restore is between its swap and its end: the restored data may serve already."""
-    order = memory.restore
     return order is not None and order.state == RestoreState.READY.value and bool(order.former)
 
 
-def is_swap_unrecorded(memory: UnitState, token: str) -> bool:
+def is_swap_unrecorded(order: RestoreProgress | None, token: str) -> bool:
     """Whether a restore has swapped, and the application still has the ``token`` from before."""
-    order = memory.restore
     if order is None or not order.former or order.state == RestoreState.FAILED.value:
         return False
     return order.former_token == token != order.token
 
 
-def demand_idle(memory: UnitState) -> None:
+def demand_idle(order: RestoreProgress | None) -> None:
     """Refuse a second restore while one is being swapped in.
 
     Raises:
         Retry: one is under way.
     """
-    if has_swapped(memory):
+    if has_swapped(order):
         raise Retry("another restore is being swapped in")

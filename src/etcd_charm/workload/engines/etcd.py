@@ -135,7 +135,7 @@ class EtcdEngine(Engine):
         asked only while a change of the minor version is wanted or under way.
         """
         note = self._paths.etcd_versions / CLUSTER_VERSION_FILE
-        if not StateStore(self._paths.memory).load().home:
+        if not StateStore(self._paths.memory).storage.load().home:
             note.unlink(missing_ok=True)
             return ""
         noted = note.read_text() if note.is_file() else ""
@@ -175,7 +175,7 @@ class EtcdEngine(Engine):
         Raises:
             NeedsOperator: names the release to go through.
         """
-        home = Path(StateStore(self._paths.memory).load().home)
+        home = Path(StateStore(self._paths.memory).storage.load().home)
         is_crossing = self._read_version() < (3, 6) <= parse_version(version)
         if not is_crossing or not (home / "data" / OLD_RESTORE_FILE).is_file():
             return
@@ -198,12 +198,12 @@ class EtcdEngine(Engine):
 
     def _is_alone(self) -> bool:
         """Whether this member answers, and lists no other."""
-        url = StateStore(self._paths.memory).load().serving_url
+        url = StateStore(self._paths.memory).addresses.load().serving_url
         return len(Admin(self._paths).read_member_lists([url])[url] or ()) == 1
 
     def _ask_version(self, field: str) -> str:
         """Return a field of this member's `/version`; empty if it does not tell."""
-        url = StateStore(self._paths.memory).load().serving_url
+        url = StateStore(self._paths.memory).addresses.load().serving_url
         if not url:
             return ""
         try:

@@ -89,15 +89,6 @@ class Service:
             return Start.STUCK
         return Start.CRASHED if int(found.get("NRestarts") or "0") >= CRASHES else Start.UNDER_WAY
 
-    def count_restarts(self) -> int:
-        """Return how often systemd has restarted the engine; 0 once its process has run for a minute."""
-        with contextlib.suppress(host.ProgramFailed):
-            found = host.read_properties(self.name, "NRestarts", "ExecMainStartTimestampMonotonic")
-            began_s = int(found.get("ExecMainStartTimestampMonotonic") or "0") / 1e6
-            if not began_s or time.monotonic() - began_s < STUCK_S:
-                return int(found.get("NRestarts") or "0")
-        return 0
-
     def has_outdated_libraries(self) -> bool:
         """Whether an update of the system has replaced code that the engine's process runs."""
         with contextlib.suppress(host.ProgramFailed):

@@ -5,15 +5,13 @@ content; the log of the engine holds no values.
 """
 
 import io
-import json
 import tarfile
 from collections.abc import Mapping
-from dataclasses import asdict, replace
 from pathlib import Path
 
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import StateStore, encode
 
 LOG_LINES = 5000
 COMMANDS: Mapping[str, tuple[str, ...]] = {
@@ -30,8 +28,8 @@ COMMANDS: Mapping[str, tuple[str, ...]] = {
 
 def pack_bundle(paths: Paths, service: str, texts: Mapping[str, str], target: Path) -> None:
     """Write the archive: the given texts, the configuration, and what the commands print."""
-    memory = replace(StateStore(paths.memory).load(), restore=None, bucket_asked="")
-    files = {**texts, "memory.json": json.dumps(asdict(memory), indent=1, default=str)}
+    state = StateStore(paths.memory).load() | {"restore": None, "bucket_asked": ""}
+    files = {**texts, "memory.json": encode(state)}
     for name, command in COMMANDS.items():
         files[name] = _run([word.format(service=service) for word in command])
     for path in (paths.config, paths.find_unit_file(service)):

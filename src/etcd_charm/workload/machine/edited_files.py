@@ -10,7 +10,7 @@ from pathlib import Path
 from etcd_charm.cluster.notices import Notice
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.machine.state import StateStore, UnitState
+from etcd_charm.workload.machine.state import ReportState, StateStore
 
 logger = logging.getLogger(__name__)
 
@@ -18,7 +18,7 @@ logger = logging.getLogger(__name__)
 @contextmanager
 def reporting_edits(paths: Paths, store: StateStore, files: Sequence[Path]) -> Iterator[None]:
     """Run a block that may write these files."""
-    before = [(file, _read(file), find_edit(paths, store.load(), file)) for file in files]
+    before = [(file, _read(file), find_edit(paths, store.report.load(), file)) for file in files]
     try:
         yield
     finally:
@@ -30,7 +30,7 @@ def reporting_edits(paths: Paths, store: StateStore, files: Sequence[Path]) -> I
                 logger.warning("overwrote %s, which was edited by hand: see %s", file, copy)
                 store.add_notice(notice)
         digests = {file.name: _hash(_read(file)) for file in files}
-        store.note(file_digests=store.load().file_digests | digests)
+        store.report.note(file_digests=store.report.load().file_digests | digests)
 
 
 def find_data_dir(config: bytes) -> Path | None:
@@ -39,7 +39,7 @@ def find_data_dir(config: bytes) -> Path | None:
     return Path(found[-1].decode(errors="replace")) if found else None
 
 
-def find_edit(paths: Paths, state: UnitState, file: Path) -> Notice | None:
+def find_edit(paths: Paths, state: ReportState, file: Path) -> Notice | None:
     """Return what kind of edit a file has. An empty or missing file is damaged, not edited."""
     content = _read(file)
     if not content or state.file_digests.get(file.name) in (None, _hash(content)):

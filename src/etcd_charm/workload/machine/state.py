@@ -1,4 +1,4 @@
-"""The unit's local state, in one JSON file.
+"""The unit's local state, in one JSON file with a typed part for each mechanism.
 
 It holds only what this machine did and cannot observe later. It is never a second source of truth about
 the cluster. Released charms read the same file after a rollback, so keys keep their names and shapes.
@@ -7,10 +7,11 @@ the cluster. Released charms read the same file after a rollback, so keys keep t
 import json
 import logging
 import time
-from collections.abc import Callable
-from dataclasses import asdict, field, fields, replace
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, field
 from pathlib import Path
-from typing import Any, Concatenate, Final, ParamSpec
+from typing import Any, Final, Generic, TypeVar, cast
 
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition
 from etcd_charm.cluster.errors import FULL_DISK
@@ -24,6 +25,14 @@ logger = logging.getLogger(__name__)
 
 VERSION: Final = 5
 """Each version adds fields, which earlier files get by default. Version 1 names no version."""
+KEYS: Final = {
+    "errors": "flaws",
+    "last_known_endpoints": "doors",
+    "last_known_cluster_id": "doors_cluster_id",
+}
+"""The fields whose keys in the file have other names."""
+RETIRED: Final = {"crashing_since_s": 0, "restarts_then": 0}
+"""Keys that only released charms use."""
 
 
 @frozen
@@ -58,124 +67,170 @@ class RestoreProgress:
 
 
 @frozen
-class UnitState:
-    """The contents of the file."""
+class MemberState:
+    """Whether and how the member starts."""
 
-    home: str = ""
-    """Directory that holds the data: attached storage, or a directory on the root disk."""
-    options: dict[str, Option] = field(default_factory=dict)
-    """The last options that this machine could follow."""
-    options_record: dict[str, Option] = field(default_factory=dict)
-    """What the Juju leader had recorded for all units when this one followed them."""
     engine: str = "raftkv"
-    """Which engine this machine runs: the data is of its kind."""
     first_start: FirstStart | None = None
+    force_alone: bool = False
+    """The next start removes all other members."""
     started_with: str = ""
-    failed_build: str = ""
-    """The staged build of the engine that has failed here, in which attempt, and why."""
-    failed_attempt: int = 0
-    failure: str = ""
-    internal_errors: int = 0
-    """How many the engine had counted at the last look."""
-    internal_error: str = ""
-    """What it then answered to requests of the charm's own."""
     founded_token: str = ""
     has_left: bool = False
-    absences: tuple[tuple[MemberId, int], ...] = ()
-    """See `Facts.absent_since_s`."""
-    restore: RestoreProgress | None = None
-    serving_url: str = ""
-    """Where the engine has listened for clients since its last start."""
-    serving_ports: tuple[int, int] = (0, 0)
-    """The ports for clients and members that go with it."""
-    serving_binds: tuple[str, str] = ("", "")
-    """The addresses of those two listeners."""
-    serving_addresses: tuple[str, ...] = ()
-    """Where it has been reached since its last start."""
-    announced_url: str = ""
-    """Where the cluster's member list says that other members reach this one."""
-    former_addresses: tuple[str, ...] = ()
-    """Where it was reached between the two starts before: others may still go there."""
-    doors: tuple[str, ...] = ()
-    """Client URLs of the members when they last answered with a quorum: Juju may have dropped the
-    relation to the only unit that still knows."""
-    doors_cluster_id: int = 0
-    no_quorum_since_s: int = 0
-    """See `EngineFacts`."""
-    crashing_since_s: int = 0
-    restarts_then: int = 0
-    """Since when every look has found a newly restarted member, and systemd's count at the first."""
-    silent_since_s: dict[str, int] = field(default_factory=dict)
-    silence_seen_s: int = 0
-    """See `Facts.silent_since_s`, and when this unit last looked."""
-    renews: bool = False
-    """An operator wants this unit's certificates issued again."""
-    issued: str = ""
-    """Client certificates that were last issued here, as a databag holds them."""
-    errors: tuple[Condition, ...] = ()
-    """What blocked the last reconciliation. Hooks that do not reconcile repeat it in their status."""
-    missing_resources: dict[str, int] = field(default_factory=dict)
-    """Resources that are not attached, and when Juju last said so."""
     paused: bool = False
-    force_alone: bool = False
-    """The next start makes this member the only one of its cluster."""
+
+
+@frozen
+class StorageState:
+    """Where the data is, and any move or restore that replaces it."""
+
+    home: str = ""
+    """The directory that holds the data, on attached storage or on the root disk."""
+    home_was_mount: bool = False
+    """If so, an empty home means missing storage, not an empty member."""
+    former_home: str = ""
+    moving_to: str = ""
+    """The target of an unfinished move."""
+    data_created: str = ""
+    """The birth time of the directory `member`, which shows when somebody replaces it."""
+    restore: RestoreProgress | None = None
+
+
+@frozen
+class AddressState:
+    """Where the member has listened since its last start. Pairs are for clients, then peers."""
+
+    serving_url: str = ""
+    serving_ports: tuple[int, int] = (0, 0)
+    serving_binds: tuple[str, str] = ("", "")
+    serving_addresses: tuple[str, ...] = ()
+    former_addresses: tuple[str, ...] = ()
+    """Those of the start before, which others may still use."""
+    announced_url: str = ""
+    """Its peer URL in the member list."""
+    last_known_endpoints: tuple[str, ...] = ()
+    """All client URLs at the last quorum, in case Juju stops showing the other units."""
+    last_known_cluster_id: int = 0
+
+
+@frozen
+class ModelState:
+    """Copies of what Juju may not show again."""
+
+    options: dict[str, Option] = field(default_factory=dict)
+    """The last options that were valid on this machine."""
+    options_record: dict[str, Option] = field(default_factory=dict)
+    """The Juju leader's record of the options at that time."""
+    missing_resources: dict[str, int] = field(default_factory=dict)
+    """When Juju last said that each is not attached."""
+
+
+@frozen
+class CertificateState:
+    """What actions leave for the next hook: a renewal, and client certificates to record."""
+
+    renews: bool = False
+    issued: str = ""
+
+
+@frozen
+class TrialState:
+    """The staged build that failed here, in which attempt, and why."""
+
+    failed_build: str = ""
+    failed_attempt: int = 0
+    failure: str = ""
+
+
+@frozen
+class RebuildProgress:
+    """This member's part in the last rebuild. `EngineFacts` describes the fields."""
+
     rebuild_id: str = ""
     rebuild_state: str = "none"
     log_term: int = 0
     log_index: int = 0
-    """Where the log ended when the engine was stopped for that rebuild."""
     stopped_for: tuple[str, ...] = ()
-    """The rebuilds that this unit has taken part in since it last started its engine."""
+
+
+@frozen
+class RepairState:
+    """When recent repairs started, by the hexadecimal ID of the replaced member."""
+
     repairs: dict[str, int] = field(default_factory=dict)
-    """When recent repairs started, by the hexadecimal ID of the member that each replaced."""
     is_repairing: bool = False
-    home_was_mount: bool = False
-    """Whether storage was mounted at the home: an empty mount point is not an empty member."""
-    former_home: str = ""
-    """Where the data was before it was moved to other storage."""
-    moving_to: str = ""
-    """Where a copy is, or is about to be, that does not count yet."""
+
+
+@frozen
+class AbsenceState:
+    """Since when units, members and the quorum have been missing. See `Facts`."""
+
+    absences: tuple[tuple[MemberId, int], ...] = ()
+    silent_since_s: dict[str, int] = field(default_factory=dict)
+    silence_seen_s: int = 0
+    no_quorum_since_s: int = 0
+
+
+@frozen
+class MetricState:
+    """The engine's counters at the last reading, and what the charm concluded from them."""
+
+    internal_errors: int = 0
+    internal_error: str = ""
     sync_counts: tuple[int, ...] = ()
-    """What the engine's histogram of log syncs showed at the look that gave `sync_p99_ms`."""
     sync_p99_ms: int = 0
     sync_measured_s: int = 0
+
+
+@frozen
+class SpaceState:
+    """The last hour's sizes and revisions by Unix time, and the last upkeep. See `Usage`."""
+
     live_sizes: dict[str, int] = field(default_factory=dict)
-    """The last hour's sizes of the live data, by Unix time."""
     revisions: dict[str, int] = field(default_factory=dict)
-    """etcd's revisions at the same times."""
     compacted_s: int = 0
     compacted_from_bytes: int = 0
     upkeep_failed_s: int = 0
-    """See `Usage`."""
+
+
+@frozen
+class BucketState:
+    """The last check of a bucket: a hash of its settings and keys, the time, and the result."""
+
     bucket_asked: str = ""
-    """Hash of the bucket, keys and all, that was last asked whether it can be used."""
     bucket_asked_s: int = 0
     bucket_problem: str = ""
+
+
+@frozen
+class ReportState:
+    """What the status needs from earlier hooks."""
+
+    errors: tuple[Condition, ...] = ()
+    """Those of the last reconciliation. Hooks that do not reconcile repeat them."""
     notices: dict[str, int] = field(default_factory=dict)
-    """See `cluster.notices`."""
     file_digests: dict[str, str] = field(default_factory=dict)
-    """The SHA-256 of the configuration and of each certificate as the charm wrote it, by file name."""
-    data_created: str = ""
-    """The birth time of the directory `member`. It changes when somebody replaces that directory."""
+    """The SHA-256 of each file as the charm wrote it, by name, to report edits."""
 
 
-def _encode(state: UnitState) -> str:
-    content = {"version": VERSION, **asdict(replace(state, errors=()))}
-    del content["errors"]
-    content["flaws"] = {error.code.name: str(error) for error in state.errors}
-    content["absences"] = {f"{member_id:x}": since_s for member_id, since_s in state.absences}
-    return json.dumps(content, indent=1) + "\n"
+Values = dict[str, Any]
+"""The fields of all parts, by name."""
+_State = TypeVar("_State")
 
 
-def _decode(text: str) -> UnitState:
+def encode(values: Values) -> str:
+    """Return the text of the file."""
+    content = {KEYS.get(name, name): value for name, value in values.items()}
+    content["flaws"] = {error.code.name: str(error) for error in values["errors"]}
+    content["absences"] = {f"{member_id:x}": since_s for member_id, since_s in values["absences"]}
+    return json.dumps({"version": VERSION, **content}, indent=1, default=asdict) + "\n"
+
+
+def _decode(text: str, defaults: Values) -> Values:
     """Skip the keys and codes of newer charms, so that a rollback works."""
-    content: dict[str, Any] = json.loads(text)
-    known = {entry.name for entry in fields(UnitState)}
-    values: dict[str, Any] = {
-        name: tuple(value) if isinstance(value, list) else value
-        for name, value in content.items()
-        if name in known
-    }
+    content = json.loads(text)
+    values = {name: content.get(KEYS.get(name, name), defaults[name]) for name in defaults}
+    values |= {name: tuple(value) for name, value in values.items() if isinstance(value, list)}
     first, restore = content.get("first_start"), content.get("restore")
     absences, errors = content.get("absences", {}).items(), content.get("flaws", {})
     values["first_start"] = FirstStart(**first) if first else None
@@ -186,68 +241,100 @@ def _decode(text: str) -> UnitState:
         for code in Code
         if code.name in errors
     )
-    return UnitState(**values)
+    return values
 
 
-_Fields = ParamSpec("_Fields")
+class StatePart(Generic[_State]):
+    """One mechanism's fields. `change` and `note` replace some of them, and return nothing."""
 
+    def __init__(self, store: "StateStore", kind: type[_State]) -> None:
+        empty: Any = kind()
+        self._store, self._kind, self._defaults = store, kind, asdict(empty)
+        store.defaults |= self._defaults
+        # The casts make the type checker match keywords against the fields.
+        self.change = cast("type[_State]", lambda **changes: store.update(changes))
+        self.note = cast("type[_State]", self._note)
 
-def _taking_fields_of(
-    _: Callable[_Fields, UnitState],
-) -> Callable[[Callable[..., None]], Callable[Concatenate["StateStore", _Fields], None]]:
-    """Let the type checker verify a method's keyword arguments against a class's fields."""
-    return lambda method: method
+    def load(self) -> _State:
+        """Return the fields as the file has them."""
+        values = self._store.load()
+        return self._kind(**{name: values[name] for name in self._defaults})
 
-
-class StateStore:
-    """Reads and replaces the file. Every change is on disk when its call returns."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._last = ("{}", UnitState())
-        """The text that was last decoded, and the result. A hook loads some fifty times."""
-
-    def load(self) -> UnitState:
-        """Return the state. Without a readable file, every field has its default: see `recovery`."""
-        text = self._path.read_text(errors="replace") if self._path.is_file() else "{}"
-        if text != self._last[0]:
-            try:
-                self._last = (text, _decode(text))
-            except (ValueError, TypeError, AttributeError) as error:
-                logger.warning("ignoring %s, which is damaged: %s", self._path, error)
-                self._last = (text, UnitState())
-        return self._last[1]
-
-    def save(self, state: UnitState) -> None:
-        """Replace the whole state."""
-        host.write_file(self._path, _encode(state), mode=0o600)
-
-    @_taking_fields_of(UnitState)
-    def change(self, **changes: Any) -> None:
-        """Replace some fields."""
-        state = self.load()
-        if (changed := replace(state, **changes)) != state:
-            self.save(changed)
-
-    @_taking_fields_of(UnitState)
-    def note(self, **changes: Any) -> None:
+    def _note(self, **changes: object) -> None:
         """Replace fields that a later hook can observe again, unless the disk is full.
 
         A full disk must not keep a unit from probing the cluster, or from leaving it.
         """
         try:
-            self.change(**changes)
+            self._store.update(changes)
         except OSError as error:
             if error.errno not in FULL_DISK:
                 raise
 
+
+class StateStore:
+    """The file and its parts. A change is on disk when its call, or its transaction, returns."""
+
+    def __init__(self, path: Path) -> None:
+        self.defaults: Values = dict(RETIRED)
+        self.member = StatePart(self, MemberState)
+        self.storage = StatePart(self, StorageState)
+        self.addresses = StatePart(self, AddressState)
+        self.model = StatePart(self, ModelState)
+        self.certificates = StatePart(self, CertificateState)
+        self.trial = StatePart(self, TrialState)
+        self.rebuild = StatePart(self, RebuildProgress)
+        self.repair = StatePart(self, RepairState)
+        self.absence = StatePart(self, AbsenceState)
+        self.metrics = StatePart(self, MetricState)
+        self.space = StatePart(self, SpaceState)
+        self.bucket = StatePart(self, BucketState)
+        self.report = StatePart(self, ReportState)
+        self._path = path
+        self._pending: Values | None = None
+        self._last = ("{}", self.defaults)
+        """The text that was last decoded, and the result. A hook loads some fifty times."""
+
+    def load(self) -> Values:
+        """Return all fields. Without a readable file, each has its default: see `recovery`."""
+        text = self._path.read_text(errors="replace") if self._path.is_file() else "{}"
+        if text != self._last[0]:
+            try:
+                self._last = (text, _decode(text, self.defaults))
+            except (ValueError, TypeError, AttributeError) as error:
+                logger.warning("ignoring %s, which is damaged: %s", self._path, error)
+                self._last = (text, self.defaults)
+        return self._last[1]
+
+    def save(self, values: Values) -> None:
+        """Replace the whole file."""
+        host.write_file(self._path, encode(values), mode=0o600)
+
+    def update(self, changes: Values) -> None:
+        """Write the changes of a part, unless the file has them already."""
+        if self._pending is not None:
+            self._pending |= changes
+        elif (values := self.load()) | changes != values:
+            self.save(values | changes)
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Change several parts in one write at the end of the block. Reads see the old values."""
+        changes = self._pending = {}
+        try:
+            yield
+        finally:
+            self._pending = None
+        self.update(changes)
+
     def add_notice(self, notice: Notice, at_s: int = 0) -> None:
         """Have the status report an event, which by default happens now."""
-        self.note(notices={**self.load().notices, notice.name: at_s or int(time.time())})
+        notices = self.report.load().notices | {notice.name: at_s or int(time.time())}
+        self.report.note(notices=notices)
 
     def demand_room(self) -> None:
         """Raise `OSError` if a change could not be written now."""
         trial = self._path.with_suffix(".trial")
         trial.unlink(missing_ok=True)
-        host.write_file(trial, _encode(self.load()), mode=0o600)
+        host.write_file(trial, encode(self.load()), mode=0o600)
         trial.unlink()

@@ -52,9 +52,9 @@ class DataDirectory:
         member's data. The data is moved there in this unit's turn to restart; see `move`. Storage
         of this very member that comes back under another name is taken at once.
         """
-        home = self._store.load().home
+        home = self._store.storage.load().home
         if home and storage is not None and Path(home) != storage and self._is_same(storage):
-            self._store.change(home=str(storage), home_was_mount=storage.is_mount())
+            self._store.storage.change(home=str(storage), home_was_mount=storage.is_mount())
             self._link(storage / DATA)
             return storage
         if home:
@@ -63,7 +63,7 @@ class DataDirectory:
 
     def _is_same(self, storage: Path) -> bool:
         """Whether storage holds this machine's member, and its home of before does not."""
-        home = Path(self._store.load().home)
+        home = Path(self._store.storage.load().home)
         return self._owns(storage) and self.has_data(storage) and not self.has_data(home)
 
     def _owns(self, storage: Path) -> bool:
@@ -79,7 +79,7 @@ class DataDirectory:
 
     def find_target(self, storage: Path | None) -> Path | None:
         """Return storage to which the data is still to be moved."""
-        home = self._store.load().home
+        home = self._store.storage.load().home
         if not home or storage is None or Path(home) == storage or not storage.is_dir():
             return None
         return storage if self.has_data(Path(home)) else None
@@ -101,18 +101,18 @@ class DataDirectory:
             NeedsOperator: it is too small, takes no files, or holds data already.
         """
         shutil.rmtree(target / COPY, ignore_errors=True)  # power was lost while it was made
-        if self._store.load().moving_to == str(target):
+        if self._store.storage.load().moving_to == str(target):
             # Power was lost before the copy counted, and the member may have served since. The storage
             # may have been another unit's meanwhile.
             if self._owns(target):
                 shutil.rmtree(target / DATA, ignore_errors=True)
-            self._store.change(moving_to="")
+            self._store.storage.change(moving_to="")
         if self.has_data(target):
             raise NeedsOperator(
                 Code.STORAGE_NOT_EMPTY,
                 "the attached storage holds data already, and this unit has its own",
             )
-        source = Path(self._store.load().home) / DATA
+        source = Path(self._store.storage.load().home) / DATA
         size = sum(path.stat().st_size for path in source.rglob("*") if path.is_file())
         needed = size * SPACE_PERCENT // 100
         free = shutil.disk_usage(target).free
@@ -139,7 +139,7 @@ class DataDirectory:
         Raises:
             NeedsOperator: the copy is not equal; the data stays where it is.
         """
-        home = Path(self._store.load().home)
+        home = Path(self._store.storage.load().home)
         fresh = target / COPY
         # No holes: room that the engine has allocated stays its own, and an attached engine of
         # an older release loses a record of the log that ends in one.
@@ -155,14 +155,14 @@ class DataDirectory:
             )
         if (target / DATA).is_dir():
             shutil.rmtree(target / DATA)  # it holds no data: `check_target` saw to that
-        self._store.change(moving_to=str(target))
+        self._store.storage.change(moving_to=str(target))
         self.mark(target, read_token(home))
         if (home / OUTLIVED_FILE).is_file():
             host.write_file(target / OUTLIVED_FILE, (home / OUTLIVED_FILE).read_text(), mode=0o644)
         fresh.replace(target / DATA)
         # The memory is on another disk: it must not know of a place that this one forgets.
         host.run_program(["sync", "-f", str(target)])
-        self._store.change(
+        self._store.storage.change(
             home=str(target),
             former_home=str(home),
             home_was_mount=target.is_mount(),
@@ -173,11 +173,11 @@ class DataDirectory:
 
     def drop_former(self) -> None:
         """Delete the copy that a move left behind."""
-        former = self._store.load().former_home
+        former = self._store.storage.load().former_home
         if former:
             shutil.rmtree(Path(former) / DATA, ignore_errors=True)
             (Path(former) / MARK_FILE).unlink(missing_ok=True)
-        self._store.change(former_home="")
+        self._store.storage.change(former_home="")
 
     def read_disk(self, storage: Path | None) -> Disk:
         """Return how full the file system under the data is."""
@@ -222,13 +222,13 @@ class DataDirectory:
         is_attached = home.parent == self._paths.var or (storage is not None and home == storage)
         if not is_attached and self.find_target(storage) is None:
             return DataState.DETACHED
-        if self._store.load().home_was_mount and not home.is_mount():
+        if self._store.storage.load().home_was_mount and not home.is_mount():
             return DataState.UNMOUNTED
         if not self.has_data(home):
             return DataState.NEW
         if not token:
             return DataState.UNKNOWN
-        restore = self._store.load().restore
+        restore = self._store.storage.load().restore
         ours = {token}
         if restore is not None and restore.former_token == token:
             ours.add(restore.token)
@@ -236,7 +236,10 @@ class DataDirectory:
 
     def keep_usable(self, token: str, storage: Path | None) -> None:
         """Restore the link to this member's data, its owner and mode, and the files beside it."""
-        if not self._store.load().home or self.read_state(token, storage) is not DataState.OURS:
+        if (
+            not self._store.storage.load().home
+            or self.read_state(token, storage) is not DataState.OURS
+        ):
             return
         home = self.choose_home(storage)
         with suppress(OSError):  # the status reports a disk that is full or read-only
@@ -276,7 +279,7 @@ class DataDirectory:
         data = home / DATA
         damage_file.forget(data)
         host.ensure_directory(data, mode=0o700, user=USER, group=USER)
-        self._store.change(home=str(home), home_was_mount=home.is_mount())
+        self._store.storage.change(home=str(home), home_was_mount=home.is_mount())
         self.mark(home, token)
         self._link(data)
         return data
@@ -302,22 +305,22 @@ class DataDirectory:
 
         Data that has a home already is linked again, in case power was lost before it was.
         """
-        home = self._store.load().home
+        home = self._store.storage.load().home
         if home:
             self._link(Path(home) / DATA)
             return
         if storage is None or not self.has_data(storage):
             return
-        self._store.change(home=str(storage), home_was_mount=storage.is_mount())
+        self._store.storage.change(home=str(storage), home_was_mount=storage.is_mount())
         self.mark(storage, read_token(storage))
         self.link(storage)
 
     def set_aside(self, storage: Path | None = None, *, is_repair: bool = False) -> Path | None:
         """Move the data out of the way and forget where it was; return its new place."""
         aside = self._rename(self.choose_home(storage), REPAIR_SUFFIX if is_repair else "")
-        self._store.change(
-            home="", home_was_mount=False, first_start=None, force_alone=False, started_with=""
-        )
+        with self._store.transaction():
+            self._store.storage.change(home="", home_was_mount=False)
+            self._store.member.change(first_start=None, force_alone=False, started_with="")
         return aside
 
     def list_repair_copies(self) -> list[Path]:

@@ -63,7 +63,6 @@ def test_an_alarm_costs_history_only_if_nothing_else_ends_it():
 
 
 def test_remembers_what_the_last_five_minutes_wrote(tmp_path, monkeypatch):
-    StateStore(tmp_path / "state").change(engine="etcd")
 
     def look(after_s, revision, size):
         monkeypatch.setattr("time.time", lambda: NOW + after_s)
@@ -71,7 +70,7 @@ def test_remembers_what_the_last_five_minutes_wrote(tmp_path, monkeypatch):
             f"etcd_mvcc_db_total_size_in_use_in_bytes {size}\n"
             f"etcd_debugging_mvcc_current_revision {revision}\n"
         )
-        usage = measure(StateStore(tmp_path / "state"), page.encode())
+        usage = measure(StateStore(tmp_path / "state").space, page.encode(), "etcd")
         return usage.settled_revision, usage.recent_growth_bytes
 
     assert look(0, 10, 100) == (0, 0)

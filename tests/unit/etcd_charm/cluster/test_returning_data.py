@@ -53,7 +53,7 @@ def returned(paths, tmp_path):
 def test_a_member_starts_on_storage_that_came_with_its_data(paths, returned, machine):
     machine.workload.storage = returned
     machine.workload.execute(StartMember(), None)
-    assert StateStore(paths.memory).load().home, "its next start waits for nobody"
+    assert StateStore(paths.memory).storage.load().home, "its next start waits for nobody"
     assert paths.data.resolve() == returned / "data"
     data = DataDirectory(paths, StateStore(paths.memory))
     assert data.read_state("token", returned) is DataState.OURS
@@ -323,11 +323,13 @@ def test_a_rebuild_reads_and_continues_the_log_that_came_with_the_storage(
         dataclasses.replace(workload._wanted, token="token"),
     )
     workload.execute(StopForRebuild("r1"), None)
-    assert memory.load().log_index == 7
-    assert not memory.load().home, "after a cancelled rebuild it still hears the older units first"
+    assert memory.rebuild.load().log_index == 7
+    assert not memory.storage.load().home, (
+        "after a cancelled rebuild it still hears the older units first"
+    )
     workload.execute(ForceAlone("r1"), None)
     assert paths.data.resolve() == returned / "data"
-    assert memory.load().home == str(returned)
+    assert memory.storage.load().home == str(returned)
 
 
 def test_a_unit_that_never_started_the_data_on_its_storage_leaves_at_once():

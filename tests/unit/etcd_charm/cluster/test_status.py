@@ -149,7 +149,7 @@ def test_a_machine_that_takes_no_files_is_looked_at_and_leaves(paths, monkeypatc
     def fail(*_, **__):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    StateStore(paths.memory).change(serving_url="https://10.0.0.0:2379")
+    StateStore(paths.memory).addresses.change(serving_url="https://10.0.0.0:2379")
     monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
     monkeypatch.setattr(member_metrics, "fetch", lambda *_: SLOW_SYNCS)
     monkeypatch.setattr(tempfile, "mkstemp", fail)
@@ -157,14 +157,15 @@ def test_a_machine_that_takes_no_files_is_looked_at_and_leaves(paths, monkeypatc
     assert workload.inspect("", None).disk.sync_p99_ms == 995
     moves.note_places(StateStore(paths.memory), view(member(0)), None)
     store = StateStore(paths.memory)
-    store.note(absences=((member(1).member_id, 5),), has_left=True)
+    store.absence.note(absences=((member(1).member_id, 5),))
+    store.member.note(has_left=True)
     with pytest.raises(OSError, match="No space"):
-        store.change(paused=True)
+        store.member.change(paused=True)
 
 
 def test_a_slow_disk_of_long_ago_is_not_said_of_an_idle_member(paths, monkeypatch):
     memory, workload = StateStore(paths.memory), open_workload(paths).service
-    memory.change(serving_url="https://10.0.0.0:2379")
+    memory.addresses.change(serving_url="https://10.0.0.0:2379")
     monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
     monkeypatch.setattr(member_metrics, "fetch", lambda *_: SLOW_SYNCS)
 

@@ -116,12 +116,12 @@ def test_growth_is_a_trend_that_still_lasts(paths, monkeypatch):
     def measure(minute: int, size: int) -> int:
         monkeypatch.setattr("time.time", lambda: 10**9 + minute * 60)
         page = f"raftkv_live_data_bytes {size:e}\n".encode()
-        return space.measure(StateStore(paths.memory), page).growth_bytes_per_hour
+        return space.measure(StateStore(paths.memory).space, page, "raftkv").growth_bytes_per_hour
 
     sizes = (100, 200, 300, 400, 500, 500)
     assert [measure(5 * n, size) for n, size in enumerate(sizes)] == [0, 0, 0, 1200, 1200, 0]
     measure(200, 500)
-    assert len(StateStore(paths.memory).load().live_sizes) == 1
+    assert len(StateStore(paths.memory).space.load().live_sizes) == 1
 
 
 def test_the_application_names_units_with_nearly_full_disks():

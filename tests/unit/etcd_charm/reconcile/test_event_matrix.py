@@ -63,7 +63,7 @@ def changed(bench, **engine) -> Case:
 
 def paused(bench) -> Case:
     b, state = three(bench)
-    b.engine.store.change(paused=True)
+    b.engine.store.member.change(paused=True)
     return b, state
 
 

@@ -95,7 +95,7 @@ def test_a_leaver_asks_the_members_and_goes_once_there_is_room(bench):
 
     b.engine.during_rest = make_room
     b.run(b.context.on.stop(), state)
-    assert b.engine.store.load().has_left
+    assert b.engine.store.member.load().has_left
     expected = "leaving once the disk of etcd2 has room: writes would fail until then"
     assert testing.MaintenanceStatus(expected) in b.context.unit_status_history
 

@@ -97,7 +97,7 @@ def test_juju_is_asked_for_a_missing_resource_only_when_it_may_have_come(bench, 
     asked.clear()
     state = b.wake(b.run(on.update_status(), state))
     assert asked == []
-    b.engine.store.load().missing_resources["raftkv"] -= 3600
+    b.engine.store.model.load().missing_resources["raftkv"] -= 3600
     state = b.run(on.update_status(), state)
     assert asked == ["raftkv"], "an agent that restarts may skip upgrade-charm"
     b.run(on.upgrade_charm(), state)

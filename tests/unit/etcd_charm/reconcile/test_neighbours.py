@@ -52,7 +52,7 @@ def test_actions_of_a_second_unit_leave_the_first_alone(bench):
     state = testing.State(relations={testing.PeerRelation("cluster")})
     with pytest.raises(testing.ActionFailed, match="other/0's"):
         b.run(b.context.on.action("pause", params={"force": True}), state)
-    assert not b.engine.store.load().paused
+    assert not b.engine.store.member.load().paused
 
 
 @pytest.fixture

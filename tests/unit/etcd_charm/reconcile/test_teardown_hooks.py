@@ -37,8 +37,8 @@ def test_a_leaver_refuses_what_it_would_not_carry_out(bench, name):
     with pytest.raises(testing.ActionFailed, match="this unit is leaving"):
         b.run(b.context.on.action(name), change(state, leader=False))
     assert b.engine.is_running
-    assert not b.engine.store.load().paused
-    assert not b.engine.store.load().issued
+    assert not b.engine.store.member.load().paused
+    assert not b.engine.store.certificates.load().issued
 
 
 @pytest.mark.parametrize("unit", ["etcd/0", "etcd/1"])
@@ -59,7 +59,7 @@ def test_a_leaver_hands_over_is_removed_and_stops(bench):
     assert any(line.startswith("lead") for line in b.engine.cluster.history)
     assert b.engine.stopped == 1
     b.run(b.context.on.stop(), state)
-    assert b.engine.store.load().has_left
+    assert b.engine.store.member.load().has_left
 
 
 def test_going_from_two_to_one_the_survivor_knows(bench):
@@ -87,7 +87,7 @@ def test_the_last_member_serves_until_another_unit_has_joined(bench):
     b.engine.during_rest = join
     b.run(b.context.on.stop(), state)
     assert [member.name for member in b.engine.cluster.members.values()] == ["etcd1"]
-    assert b.engine.store.load().has_left
+    assert b.engine.store.member.load().has_left
     expected = "leaving once etcd/1 has joined: the only copy of the data is here"
     assert testing.MaintenanceStatus(expected) in b.context.unit_status_history
 
@@ -188,7 +188,7 @@ def test_the_status_says_why_a_leaver_waits_for_the_quorum(bench):
     assert any("only copy" in status.message for status in b.context.unit_status_history)
     shown = [*b.context.app_status_history, state.app_status]
     assert testing.BlockedStatus("etcd/0 cannot leave: no quorum answers") in shown
-    assert b.engine.store.load().has_left
+    assert b.engine.store.member.load().has_left
 
 
 def test_storage_that_goes_from_a_living_unit_stops_the_engine_only(bench):
@@ -267,7 +267,7 @@ def test_a_unit_that_stays_serves_on_when_its_peer_relation_breaks(bench):
     b = bench()
     break_peers(b, b.found())
     assert b.engine.is_running
-    assert not b.engine.store.load().has_left
+    assert not b.engine.store.member.load().has_left
 
 
 @pytest.mark.parametrize("is_running", [True, False])

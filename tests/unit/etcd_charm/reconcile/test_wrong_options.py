@@ -127,7 +127,7 @@ def test_a_unit_that_joined_beside_a_wrong_option_remembers_what_it_follows(benc
 def test_where_no_former_settings_are_known_nothing_is_promised(bench, name):
     """A charm from before has not recorded them."""
     b, state = with_three(bench)
-    b.engine.store.change(options={}, options_record={})
+    b.engine.store.model.change(options={}, options_record={})
     state = change(with_app(state, options=""), config=TYPO)
     prepared = len(b.engine.prepared)
     with pytest.raises(testing.ActionFailed, match="nothing was done: wrong option quota"):
@@ -178,7 +178,7 @@ def test_a_cluster_that_does_not_answer_is_not_said_to_keep_running(bench, knows
     b, state = with_three(bench)
     b.engine.probe_cluster = lambda *_: None
     if not knows_former:
-        b.engine.store.change(options={}, options_record={})
+        b.engine.store.model.change(options={}, options_record={})
         state = with_app(state, options="")
     state = b.run(b.context.on.config_changed(), change(state, config=TYPO))
     for shown in (state.unit_status, state.app_status):

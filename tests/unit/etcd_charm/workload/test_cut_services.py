@@ -103,18 +103,18 @@ def test_systemd_reads_the_files_of_a_refreshed_charm(paths, member, word):
 
 def test_a_member_that_was_not_stopped_does_not_count_as_restarted(paths, member):
     workload, systemd, wanted = member
-    before = StateStore(paths.memory).load()
+    before = StateStore(paths.memory).addresses.load()
     moved = replace(
         wanted, settings=Settings(client_port=2479), client_url="https://10.0.0.1:2479"
     )
     fingerprint = workload.prepare(moved, None).fingerprint
     systemd.cut(lambda: workload.execute(RestartMember(fingerprint), None), "stop")
     workload.prepare(moved, None)
-    after = StateStore(paths.memory).load()
-    assert after.started_with != fingerprint
-    assert after.serving_url == before.serving_url
+    store = StateStore(paths.memory)
+    assert store.member.load().started_with != fingerprint
+    assert store.addresses.load().serving_url == before.serving_url
     workload.execute(RestartMember(fingerprint), None)
-    assert StateStore(paths.memory).load().started_with == fingerprint
+    assert StateStore(paths.memory).member.load().started_with == fingerprint
 
 
 @pytest.fixture
@@ -140,7 +140,7 @@ def test_a_full_disk_leaves_no_member_stopped(
 ):
     """The restart is owed from an earlier hook, so no file has to change before it."""
     workload, systemd, wanted = member
-    StateStore(paths.memory).change(started_with="")
+    StateStore(paths.memory).member.change(started_with="")
     fingerprint, said = workload.prepare(wanted, storage if moves else None).fingerprint, []
     make_file = tempfile.mkstemp
 

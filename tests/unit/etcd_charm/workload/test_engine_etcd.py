@@ -148,7 +148,8 @@ def releases(paths, tmp_path, monkeypatch):
     monkeypatch.setattr(
         Admin, "read_member_lists", lambda _, urls: dict.fromkeys(urls, made.members)
     )
-    StateStore(paths.memory).change(serving_url="http://127.0.0.1:2379", home="/srv/x")
+    StateStore(paths.memory).addresses.change(serving_url="http://127.0.0.1:2379")
+    StateStore(paths.memory).storage.change(home="/srv/x")
     made.attach("3.5.1")
     made.cluster = "3.5.0"
     return made
@@ -177,7 +178,7 @@ def test_a_stopped_member_refuses_it_too_until_its_data_goes_aside(releases, pat
     releases.cluster = ""
     with pytest.raises(NeedsOperator, match=r"only to 3\.5 or 3\.6"):
         releases.attach(version)
-    StateStore(paths.memory).change(home="")
+    StateStore(paths.memory).storage.change(home="")
     assert releases.attach(version) == version
 
 
@@ -203,7 +204,7 @@ def test_what_3_4_restored_goes_through_a_release_that_drops_former_members(
 ):
     releases.members, releases.cluster = frozenset({1}), "3.4.0"
     releases.attach("3.4.23")
-    StateStore(paths.memory).change(home=str(tmp_path))
+    StateStore(paths.memory).storage.change(home=str(tmp_path))
     made = tmp_path / "new"
     releases.engine.restore(RestoreOrder(Path("db"), "etcd0", "https://a:2380", "t", made))
     assert releases.attach(version) == version, "the snapshot was only verified"

@@ -108,7 +108,7 @@ def test_one_that_an_earlier_charm_has_granted_is_left_out(bench):
     bag = {**peers.local_app_data, bags.CLIENTS: bags.encode_grants(grants)}
     state = change(state, relations={replace(peers, local_app_data=bag)})
     state = b.run(b.context.on.upgrade_charm(), state)
-    assert "cannot read the certificate of user b" in str(b.engine.store.load().errors[0])
+    assert "cannot read the certificate of user b" in str(b.engine.store.report.load().errors[0])
     assert b.engine.prepared[-1].client_certificates == (good,)
 
 

@@ -246,7 +246,7 @@ def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path
     order = RestoreProgress(
         "r1", "new", "token", "prepared", f"{tmp_path}/file", keeps_backup=True
     )
-    memory.change(restore=order)
+    memory.storage.change(restore=order)
     name_fresh(home, "r1").mkdir()
     machine.workload.execute(SwapRestored("r1"), None)
     report = machine.parts.snapshots.read_restore()
@@ -261,7 +261,7 @@ def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path
 def test_a_disk_that_became_full_begins_no_swap(machine, monkeypatch):
     machine.fill()
     memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
-    memory.change(
+    memory.storage.change(
         restore=RestoreProgress("r1", "new", "token", "prepared", "", keeps_backup=False)
     )
     name_fresh(home, "r1").mkdir()

@@ -30,7 +30,7 @@ from etcd_charm.workload.engines.interface import Proof, RestoreOptions
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.state import RestoreProgress, StateStore, UnitState
+from etcd_charm.workload.machine.state import RestoreProgress, StateStore
 from etcd_charm.workload.machine.storage import OWNER_FILE, DataDirectory
 from kvclient import Unavailable
 from tests.unit.etcd_charm.cluster.test_decisions import member, view
@@ -73,9 +73,6 @@ class Machine:
         """Whether the next start, whoever asks for it, removes all other members."""
         self.workload._write_config()
         return "force-new-cluster" in self.paths.config.read_text()
-
-    def count_restarts(self):
-        return 0
 
     def has_outdated_libraries(self):
         return False
@@ -149,11 +146,11 @@ def test_data_of_the_other_engine_is_not_adopted(machine, tmp_path, engine, file
     storage = tmp_path / "storage"
     (storage / "data/member" / file).parent.mkdir(parents=True)
     (storage / "data/member" / file).touch()
-    StateStore(machine.paths.memory).change(engine=engine)
+    StateStore(machine.paths.memory).member.change(engine=engine)
     with pytest.raises(NeedsOperator, match=f"engine={other}"):
         machine.workload.adopt_data("token", storage)
     assert machine.data.read_state("token", storage) is DataState.FOREIGN
-    StateStore(machine.paths.memory).change(engine=other)
+    StateStore(machine.paths.memory).member.change(engine=other)
     machine.workload.adopt_data("token", storage)
 
 
@@ -180,7 +177,9 @@ def test_a_member_that_continues_alone_may_read_large_data_for_long(
     machine = Machine(paths, make_wanted(authorities))
     machine.fill()
     machine.workload.execute(ForceAlone("b1"), None)
-    assert StateStore(paths.memory).load().rebuild_state == ("rebuilt" if serves else "failed")
+    assert StateStore(paths.memory).rebuild.load().rebuild_state == (
+        "rebuilt" if serves else "failed"
+    )
 
 
 @pytest.mark.parametrize(
@@ -270,7 +269,7 @@ def test_only_an_own_copy_is_deleted_from_storage_before_a_second_try(machine, t
     machine.data.mark(storage, "token")
     if not is_ours:
         (storage / OWNER_FILE).write_text("another machine\n")
-    StateStore(machine.paths.memory).change(moving_to=str(storage))
+    StateStore(machine.paths.memory).storage.change(moving_to=str(storage))
     if is_ours:
         machine.data.check_target(storage)
     else:
@@ -282,18 +281,18 @@ def test_only_an_own_copy_is_deleted_from_storage_before_a_second_try(machine, t
 def test_a_restore_has_swapped_from_its_swap_to_its_end():
     order = RestoreProgress("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
     shown = [
-        has_swapped(UnitState(restore=replace(order, state=state, former=former)))
+        has_swapped(replace(order, state=state, former=former))
         for state, former in (("ready", ""), ("ready", "/aside"), ("restored", "/aside"))
     ]
     assert shown == [False, True, False]
-    assert not has_swapped(UnitState())
+    assert not has_swapped(None)
 
 
 def test_the_former_data_comes_back_when_the_restored_data_does_not_serve(machine):
     machine.fill()
     memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
     order = RestoreProgress("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
-    memory.change(restore=order)
+    memory.storage.change(restore=order)
     fresh: Path = name_fresh(home, "r1")
     fresh.mkdir()
     (fresh / "wal").write_bytes(b"torn")
@@ -326,14 +325,14 @@ def test_a_swap_that_juju_has_no_record_of_ends_on_the_data_in_place(
         source.replace(target)
         machine.data.mark(home, "new")
     order = RestoreProgress("r1", "new", "token", state, "/nowhere", keeps_backup=False)
-    memory.change(restore=replace(order, former=str(aside)))
+    memory.storage.change(restore=replace(order, former=str(aside)))
     assert not machine.workload.inspect("new", None).is_swap_unrecorded
     assert machine.workload.inspect("token", None).is_swap_unrecorded
     machine.workload.execute(EndLostRestore(), None)
     assert not machine.workload.inspect("token", None).is_swap_unrecorded
     assert (machine.paths.data / "wal").read_bytes() == kept
-    restoring.demand_idle(memory.load())
-    memory.change(restore=None)  # as by the next restore
+    restoring.demand_idle(memory.storage.load().restore)
+    memory.storage.change(restore=None)  # as by the next restore
     assert machine.data.read_state("token", None) is DataState.OURS
 
 
@@ -368,7 +367,7 @@ def test_keys_of_v2_that_an_earlier_charm_has_prepared_are_written_after_the_swa
     machine.fill()
     home, written = machine.paths.data.resolve().parent, []
     order = RestoreProgress("r1", "new", "token", "ready", str(home), keeps_backup=False)
-    StateStore(machine.paths.memory).change(restore=order)
+    StateStore(machine.paths.memory).storage.change(restore=order)
     name_fresh(home, "r1").mkdir()
     (name_fresh(home, "r1") / "wal").write_bytes(b"restored")
     (home / "restored-r1.v2.json").write_text('{"nodes": []}')
@@ -458,10 +457,10 @@ def test_a_log_that_cannot_be_read_does_not_count_as_empty_in_a_rebuild(machine)
     memory = StateStore(machine.paths.memory)
     with pytest.raises(NeedsOperator, match="move the files of"):
         machine.workload.execute(StopForRebuild("r1"), None)
-    assert (memory.load().rebuild_id, machine.told) == ("", ["stop"])
+    assert (memory.rebuild.load().rebuild_id, machine.told) == ("", ["stop"])
     (machine.paths.data / "wal").unlink()
     machine.workload.execute(StopForRebuild("r1"), None)
-    assert (memory.load().rebuild_id, memory.load().log_index) == ("r1", 0)
+    assert (memory.rebuild.load().rebuild_id, memory.rebuild.load().log_index) == ("r1", 0)
 
 
 def test_a_throw_away_member_touches_no_file_of_the_one_that_serves(
@@ -511,8 +510,8 @@ def test_the_machine_remembers_since_when_there_is_no_quorum(machine):
 
     def note(now_s: int, *, has_quorum: bool = False) -> int:
         seen = view(member(0), has_quorum=has_quorum)
-        cluster_view.note_quorum(StateStore(machine.paths.memory), seen, now_s)
-        return StateStore(machine.paths.memory).load().no_quorum_since_s
+        cluster_view.note_quorum(StateStore(machine.paths.memory).absence, seen, now_s)
+        return StateStore(machine.paths.memory).absence.load().no_quorum_since_s
 
     assert [note(10), note(20), note(30, has_quorum=True), note(40)] == [10, 10, 0, 40]
     machine.workload.execute(RestartMember("c1"), None)

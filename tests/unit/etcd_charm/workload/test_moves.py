@@ -12,7 +12,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import RestartMember, StartMember
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine import host, listeners
-from etcd_charm.workload.machine.state import UnitState
+from etcd_charm.workload.machine.state import AddressState
 from etcd_charm.workload.moves import find_clash
 from tests.unit.etcd_charm.cluster.test_decisions import member, view
 from tests.unit.etcd_charm.workload.test_machine_steps import authorities, machine, paths
@@ -136,7 +136,9 @@ def test_a_former_port_stays_beside_a_program_that_has_it_at_another_address(
 def test_members_do_not_give_clients_the_port_where_they_reach_each_other(
     settings, members, options
 ):
-    memory = UnitState(announced_url=HOME, doors=tuple(f"https://{n}" for n in range(members)))
+    memory = AddressState(
+        announced_url=HOME, last_known_endpoints=tuple(f"https://{n}" for n in range(members))
+    )
     assert [problem.option for problem in find_clash(memory, settings)] == options
 
 

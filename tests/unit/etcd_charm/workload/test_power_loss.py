@@ -108,7 +108,7 @@ def test_data_that_moves_to_storage_is_served_after_a_power_loss(machine, tmp_pa
         machine.workload.execute(StartMember(), None)
         assert read_log(machine) == b"log", after
         followed = machine.workload.prepare(wanted, storage).fingerprint
-        if StateStore(machine.paths.memory).load().started_with != followed:
+        if StateStore(machine.paths.memory).member.load().started_with != followed:
             machine.workload.execute(RestartMember(followed), None)
         assert read_log(machine) == b"log", after
         assert machine.paths.data.resolve().parent == storage
@@ -124,7 +124,7 @@ def test_data_is_safe_on_new_storage_before_the_charm_remembers_that_it_is_there
     machine.fill()
     storage, synced = machine.paths.root / "storage", tmp_path / "synced"
     storage.mkdir()
-    run_program, remember = host.run_program, StateStore.change
+    run_program, remember = host.run_program, StateStore.update
     homes: list[bytes] = []
 
     def sync(arguments, **options):
@@ -133,13 +133,13 @@ def test_data_is_safe_on_new_storage_before_the_charm_remembers_that_it_is_there
             shutil.copytree(storage, synced, dirs_exist_ok=True)
         return printed
 
-    def change(file, **changes):
+    def change(file, changes):
         if changes.get("home") == str(storage):
             homes.append((synced / "data/wal").read_bytes())
-        return remember(file, **changes)
+        return remember(file, changes)
 
     monkeypatch.setattr(host, "run_program", sync)
-    monkeypatch.setattr(StateStore, "change", change)
+    monkeypatch.setattr(StateStore, "update", change)
     machine.workload.prepare(machine.workload._wanted, storage)
     machine.workload.execute(RestartMember("c1"), None)
     assert homes == [b"log"]
@@ -159,7 +159,7 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
         shutil.rmtree(machine.paths.root)
         shutil.copytree(before, machine.paths.root, symlinks=True)
         order = RestoreProgress("r1", "new", "token", "ready", "/nowhere", keeps_backup=False)
-        memory.change(restore=order)
+        memory.storage.change(restore=order)
         fresh = name_fresh(home, "r1")
         fresh.mkdir()
         (fresh / "wal").write_bytes(b"restored")
@@ -203,7 +203,7 @@ def test_adopted_data_is_forced_whenever_it_is_ours(machine):
         if machine.data.read_state("token", storage) is DataState.OURS:
             assert machine.is_forced(), after
             return
-        assert not StateStore(machine.paths.memory).load().founded_token, after
+        assert not StateStore(machine.paths.memory).member.load().founded_token, after
     pytest.fail("the data is never adopted")
 
 
@@ -214,14 +214,14 @@ def test_a_member_that_stops_for_a_rebuild_still_knows_how_far_it_was(machine, m
     memory = StateStore(machine.paths.memory)
     for after in range(100):
         order = StopForRebuild(f"r{after}")
-        memory.change(log_index=0)
+        memory.rebuild.change(log_index=0)
         machine.told.clear()
         machine.starts = True
         is_finished = interrupt(machine, order, after)
         machine.starts = "stop" not in machine.told
         machine.workload.execute(order, None)
-        assert memory.load().log_index == 7, after
-        assert order.rebuild_id in memory.load().stopped_for
+        assert memory.rebuild.load().log_index == 7, after
+        assert order.rebuild_id in memory.rebuild.load().stopped_for
         if is_finished:
             return
     pytest.fail("the step never ends")

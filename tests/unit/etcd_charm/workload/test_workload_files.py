@@ -216,7 +216,7 @@ def test_data_moves_to_storage_that_comes_later_and_the_copy_stays_until_it_is_d
     assert (directory / "wal").exists()
     data.drop_former()
     assert not directory.exists()
-    assert memory.load().former_home == ""
+    assert memory.storage.load().former_home == ""
 
 
 def test_a_move_makes_no_hole_of_zeros(paths, tmp_path):
@@ -245,7 +245,7 @@ def test_an_empty_mount_point_is_not_an_empty_member(paths, tmp_path):
     memory = StateStore(paths.memory)
     data = DataDirectory(paths, memory)
     (data.create("token", storage) / "wal").touch()
-    memory.change(home_was_mount=True)
+    memory.storage.change(home_was_mount=True)
     assert data.read_state("token", storage) is DataState.UNMOUNTED
 
 
@@ -262,10 +262,10 @@ def test_storage_of_this_member_is_known_again_under_another_name(paths, tmp_pat
 
 def test_what_a_newer_charm_remembered_does_not_hinder_the_way_back(paths):
     memory = StateStore(paths.memory)
-    memory.change(founded_token="t")
+    memory.member.change(founded_token="t")
     text = paths.memory.read_text().replace("{", '{"from_the_future": 1,', 1)
     paths.memory.write_text(text)
-    assert memory.load().founded_token == "t"
+    assert memory.member.load().founded_token == "t"
 
 
 def test_storage_that_goes_is_seen(paths, tmp_path):
@@ -279,8 +279,8 @@ def test_storage_that_goes_is_seen(paths, tmp_path):
 
 def test_memory_survives_and_is_private(paths):
     memory = StateStore(paths.memory)
-    memory.change(first_start=FirstStart("a=b", "new"), founded_token="t")
-    again = StateStore(paths.memory).load()
+    memory.member.change(first_start=FirstStart("a=b", "new"), founded_token="t")
+    again = StateStore(paths.memory).member.load()
     assert again.first_start == FirstStart("a=b", "new")
     assert again.founded_token == "t"
     assert mode_of(paths.memory) == 0o600

@@ -158,7 +158,7 @@ def test_a_pause_that_another_one_overtakes_stops_nothing(bench, is_over):
         run_action(b, "pause", state)
     assert StopMember() not in b.engine.steps
     run_action(b, "pause", state, force=True)
-    assert b.engine.store.load().paused
+    assert b.engine.store.member.load().paused
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ def test_a_pause_goes_on_once_its_rival_has_given_way(bench):
     b.engine.during_rest = lambda: b.goal_state.units.update(THREE)
     run_action(b, "pause", state)
     assert b.engine.rests == 1
-    assert b.engine.store.load().paused
+    assert b.engine.store.member.load().paused
 
 
 def test_of_two_units_that_pause_at_once_one_runs_again(bench):
@@ -204,7 +204,7 @@ def test_of_two_units_that_pause_at_once_one_runs_again(bench):
     with pytest.raises(testing.ActionFailed, match="not paused: another member stopped"):
         run_action(b, "pause", state)
     assert b.engine.is_running
-    assert not b.engine.store.load().paused
+    assert not b.engine.store.member.load().paused
 
 
 def test_a_unit_whose_disk_fails_does_not_pause_after_it_said_no(bench, monkeypatch):
@@ -216,7 +216,7 @@ def test_a_unit_whose_disk_fails_does_not_pause_after_it_said_no(bench, monkeypa
         patch.setattr(b.engine, "prepare", fail)
         with pytest.raises(testing.ActionFailed, match="Input/output error"):
             run_action(b, "pause", state)
-    assert not b.engine.store.load().paused
+    assert not b.engine.store.member.load().paused
 
 
 def cut_short(*_, **__):
@@ -236,7 +236,7 @@ def test_no_hook_carries_out_a_pause_that_was_cut_short(bench, monkeypatch, mome
 
 def test_a_member_that_is_said_to_be_paused_already_does_not_run(bench):
     b, state = with_three(bench)
-    b.engine.store.change(paused=True)
+    b.engine.store.member.change(paused=True)
     assert run_action(b, "pause", state)["output"] == "paused already"
     assert not b.engine.is_running
 
@@ -506,7 +506,7 @@ def test_a_unit_that_is_merely_stopped_is_waited_for(bench):
 )
 def test_a_unit_that_cannot_take_part_begins_no_rebuild(bench, paused, data):
     b, state = lost(bench)
-    b.engine.store.change(paused=paused)
+    b.engine.store.member.change(paused=paused)
     b.engine.data = data
     with pytest.raises(testing.ActionFailed, match="cannot take part"):
         run_action(b, "rebuild-cluster", state, confirm="7")

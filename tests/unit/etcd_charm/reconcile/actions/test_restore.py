@@ -455,7 +455,7 @@ def test_a_paused_leader_records_how_a_restore_ended(state, claim):
 def test_a_paused_unit_refuses_a_restore_before_it_prepares_any(bench, source):
     b = bench(units={"etcd/0": "active", "etcd/1": "active"})
     state = with_snapshot(b.found(), source)
-    b.engine.store.change(paused=True)
+    b.engine.store.member.change(paused=True)
     with pytest.raises(testing.ActionFailed, match="paused: run the action resume"):
         run_action(b, "restore", state)
     assert not b.engine.restored

@@ -36,7 +36,7 @@ def fire(b, state, job=Job.SCHEDULED_SNAPSHOT):
 def scheduled(bench, *, is_paused=False, **engine):
     b = bench()
     state = change(b.found(), config={"snapshot-schedule": "daily"})
-    b.engine.store.change(paused=is_paused)
+    b.engine.store.member.change(paused=is_paused)
     for name, value in engine.items():
         assert hasattr(b.engine, name)
         setattr(b.engine, name, value)
