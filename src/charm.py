@@ -16,11 +16,13 @@ import ops
 
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.conditions import Level
+from etcd_charm.cluster.facts import UnitName
 from etcd_charm.reconcile.actions.context import ActionContext
 from etcd_charm.reconcile.goal_state import GoalState, JujuGoalState
 from etcd_charm.reconcile.lifecycle import Teardown
-from etcd_charm.reconcile.loop import Reconciler
 from etcd_charm.reconcile.own_events import discarding_writes_on_error
+from etcd_charm.reconcile.reconciler import Reconciler
+from etcd_charm.reconcile.relations.bags import ISSUED
 from etcd_charm.reconcile.relations.credentials import remove_revision
 from etcd_charm.workload.interfaces import Workload
 from etcd_charm.workload.local import open_workload
@@ -72,7 +74,7 @@ class EtcdCharm(ops.CharmBase):
         super().__init__(framework)
         self._workload = self.make_workload()
         self._reconciler = Reconciler(self, self._workload, self.make_goal_state())
-        self._teardown = Teardown(self._reconciler, self._workload)
+        self._teardown = Teardown(self.model, self._reconciler, self._workload)
         self._action_context = ActionContext(self, self._reconciler, self._workload)
         self._observe_changes()
         self._observe_teardown()
@@ -125,10 +127,14 @@ class EtcdCharm(ops.CharmBase):
 
     def _on_change(self, event: ops.EventBase) -> None:
         if isinstance(event, ops.RelationDepartedEvent):
-            self._reconciler.inherit(event.relation.id, event.unit.name)
-        if isinstance(event, ops.InstallEvent | ops.StartEvent | ops.UpgradeCharmEvent):
-            self._reconciler.forget_missing_resources()
-        self._reconciler.drop_leftovers()
+            # Juju skips a departing peer's last changes for a busy unit.
+            goal_state = self._reconciler.observer.goal_state
+            bag = goal_state.read_leaver(event.relation.id, UnitName(event.unit.name))
+            self._reconciler.publisher.recover_issued(bag.get(ISSUED, ""))
+        if not self._reconciler.find_neighbour():
+            if isinstance(event, ops.InstallEvent | ops.StartEvent | ops.UpgradeCharmEvent):
+                self._workload.store.model.note(missing_resources={})  # one may be attached
+            self._workload.host.drop_leftovers()
         self._reconciler.run(is_wake=isinstance(event, ClusterWakeEvent))
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
@@ -158,11 +164,11 @@ class EtcdCharm(ops.CharmBase):
         dispatch.run_action(self._action_context, name, event)
 
     def _on_collect_status(self, event: ops.CollectStatusEvent) -> None:
-        report = self._reconciler.describe()
+        report = self._reconciler.describe().unit
         event.add_status(STATUSES[report.level](report.message))
 
     def _on_collect_app_status(self, event: ops.CollectStatusEvent) -> None:
-        report = self._reconciler.describe_app()
+        report = self._reconciler.describe().app
         if report is not None:
             event.add_status(STATUSES[report.level](report.message))
 

@@ -542,6 +542,8 @@ class Facts(ModelFacts):
 
     clients: ClientFacts = field(default_factory=ClientFacts)
     backups: BackupFacts = field(default_factory=BackupFacts)
+    obstacle: Condition | None = None
+    """An error that needs the operator, and keeps this hook from running any step."""
     clock_error: Condition | None = None
     provider_note: Condition | None = None
     """Why the TLS provider's certificate is not in use."""

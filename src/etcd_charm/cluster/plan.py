@@ -85,6 +85,8 @@ CHANGING_USERS = Waiting("changing users and their rights", WokenBy.TIMER, TURN_
 def decide(facts: Facts) -> Plan:
     """Return what this unit does now. Pure: equal facts, equal plan."""
     plan = guard.review(facts, dead.add_removal(facts, _propose(facts)))
+    if facts.obstacle:  # the leader still ends a restore, for which other members are stopped
+        return replace(plan, steps=(), app=restore.decide_outcome(facts))
     return access_drift.add_repair(facts, plan)
 
 

@@ -13,7 +13,7 @@ import ops
 from etcd_charm.cluster.backups.jobs import choose_schedule
 from etcd_charm.cluster.clients import ClientGrant, UserSpec
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.facts import ModelFacts, PeerUnit, UnitName, name_member
+from etcd_charm.cluster.facts import MemberId, ModelFacts, PeerUnit, UnitName, name_member
 from etcd_charm.cluster.identity import Identity, KnownMember
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.access import (
@@ -73,7 +73,7 @@ STORAGE = "data"
 
 @frozen
 class JujuFacts(ModelFacts):
-    """What Juju says in this hook. `Facts` takes each field or property that it has a field for."""
+    """What Juju says in this hook."""
 
     provider_problem: str
     """Why the TLS provider's answer is not usable, or that there is none yet."""
@@ -197,15 +197,6 @@ class JujuFacts(ModelFacts):
         scheme = "https" if self.served_settings.tls else "http"
         return f"{scheme}://{bracket(self.addresses.client)}:{self.settings.client_port}"
 
-    @property
-    def known_member(self) -> KnownMember | None:
-        """This unit's member by the databags; `None` before there is a cluster."""
-        claim, shown = self.record.claim, self.shown
-        if claim is None:
-            return None
-        identity = Identity(int(self.record.cluster_id or "0", 16), shown.member_id)
-        return KnownMember(identity, claim.token, claim.engine, shown.serving_url, shown.is_paused)
-
     def describe_wanted(self) -> Wanted | None:
         """Return what the files are made from, or `None` while that is not known.
 
@@ -312,6 +303,24 @@ def gather(
         provider_problem=flaw,
         followed=chosen.followed,
     )
+
+
+def read_known_member(charm: ops.CharmBase) -> KnownMember | None:
+    """Return this unit's member as the databags describe it; `None` before there is a cluster."""
+    _, bag, own = _read_bags(charm)
+    record, shown = bags.decode_record(bag or {}), bags.decode_own(own)
+    if (claim := record.claim) is None:
+        return None
+    identity = Identity(int(record.cluster_id or "0", 16), shown.member_id)
+    return KnownMember(identity, claim.token, claim.engine, shown.serving_url, shown.is_paused)
+
+
+def read_diverged(charm: ops.CharmBase) -> frozenset[MemberId]:
+    """Return the members that any unit has found to differ from a majority."""
+    peers = find_peer_relation(charm.model)
+    shown = [peers.data[unit] for unit in (charm.unit, *peers.units)] if peers else []
+    ids = (word for bag in shown for word in bag.get(bags.DIVERGED, "").split())
+    return frozenset(MemberId(int(word, 16)) for word in ids)
 
 
 def _read_bags(

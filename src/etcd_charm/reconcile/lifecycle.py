@@ -8,6 +8,8 @@ import logging
 from contextlib import suppress
 from dataclasses import replace
 
+import ops
+
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, Facts
 from etcd_charm.cluster.members.leaving import (
@@ -20,7 +22,7 @@ from etcd_charm.cluster.members.leaving import (
     is_removal_known,
 )
 from etcd_charm.cluster.members.membership import decide_ghosts
-from etcd_charm.reconcile.loop import Reconciler
+from etcd_charm.reconcile.reconciler import Reconciler
 from etcd_charm.reconcile.relations.credentials import now
 from etcd_charm.workload.interfaces import Workload
 
@@ -34,7 +36,8 @@ class CannotLeave(Exception):  # noqa: N818 - what `juju debug-log` shows
 class Teardown:
     """Takes this unit out of the cluster, if it is really going, and stops the engine."""
 
-    def __init__(self, reconciler: Reconciler, workload: Workload) -> None:
+    def __init__(self, model: ops.Model, reconciler: Reconciler, workload: Workload) -> None:
+        self._model = model
         self._reconciler = reconciler
         self._service = workload.service
         self._api = workload.api
@@ -89,7 +92,7 @@ class Teardown:
         if self._reconciler.find_neighbour():
             return
         with suppress(Retry):
-            if not self._reconciler.read_juju().is_dying:
+            if not self._reconciler.observer.read_juju().is_dying:
                 return  # the application is being removed, and this unit's turn is still to come
         self.leave()
         self._store.member.note(has_left=True)
@@ -108,21 +111,23 @@ class Teardown:
                 self._service.start()
             case Farewell.STAY:
                 logger.info("not stopping the engine: %s", decision.reason)
-                self._reconciler.show(decision.reason)
+                self._model.unit.status = ops.MaintenanceStatus(decision.reason)
 
     def _show_hold(self, reason: str) -> None:
         """Say it now: a hook that fails collects no status, and a leaver stays the Juju leader."""
-        self._reconciler.show(f"not leaving yet: {reason}")
-        if reason == NO_QUORUM:
-            self._reconciler.block_app(f"{self._reconciler.unit} cannot leave: no quorum answers")
+        self._model.unit.status = ops.MaintenanceStatus(f"not leaving yet: {reason}")
+        if reason == NO_QUORUM and self._model.unit.is_leader():
+            message = f"{self._reconciler.unit} cannot leave: no quorum answers"
+            self._model.app.status = ops.BlockedStatus(message)
 
     def _decide(self) -> LeaveDecision:
         try:
-            juju = self._reconciler.read_juju()
+            self._reconciler.hook.repair()
+            juju = self._reconciler.observer.read_juju()
             if wanted := juju.describe_wanted():
                 with suppress(OSError):  # a full disk keeps nobody from leaving
                     self._certificates.replace_lapsed(wanted, now())
-            facts = self._reconciler.observe(juju, None)
+            facts = self._reconciler.hook.observe(juju)
         except Retry as obstacle:
             return LeaveDecision(Farewell.RETRY, reason=str(obstacle))
         if facts.is_dying and facts.units_alive and facts.view is not None:

@@ -15,7 +15,7 @@ from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.storage import DATA
 
 
-def read_crashes(paths: Paths) -> tuple[int, ...]:
+def _read_crashes(paths: Paths) -> tuple[int, ...]:
     """Return the Unix times of the last crashes, which the wake script records."""
     with suppress(OSError, ValueError):
         return tuple(map(int, paths.crashes.read_text().split()))
@@ -47,7 +47,7 @@ def read(
         is_running=is_running,
         is_ready=is_ready,
         is_crashing=is_crashing,
-        crashes_s=read_crashes(machine.paths),
+        crashes_s=_read_crashes(machine.paths),
         manual=manual,
         notices=store.report.load().notices,
         is_listed_elsewhere=moves.is_listed_elsewhere(addresses),

@@ -164,9 +164,12 @@ class LocalService:
     def read_version(self, engine: str) -> str:
         return builds.read_version(choose_engine(self._paths, engine).builds.current)
 
-    def recover(self, known: KnownMember, storage: Path | None) -> None:
-        engine = choose_engine(self._paths, known.engine)
-        recovery.recover(replace(self.machine, engine=engine), known, storage)
+    def recover(self, known: KnownMember | None, storage: Path | None) -> None:
+        if self._paths.data.exists():  # the member's own ports are known by their user
+            host.ensure_system_user(USER, self._paths.var)
+        if known is not None:
+            engine = choose_engine(self._paths, known.engine)
+            recovery.recover(replace(self.machine, engine=engine), known, storage)
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         wanted = replace(
@@ -254,20 +257,25 @@ class LocalService:
         is_undisturbed = is_ready and time.monotonic() < self._undisturbed_until_s
         manual = ManualWork() if is_undisturbed else manual_work.inspect(self.machine)
         self._undisturbed_until_s = 0.0
-        if is_running:
-            self._note_running(is_serving=is_ready and manual == ManualWork())
         found = engine_facts.read(
             self.machine, token, storage, manual, is_running=is_running, is_ready=is_ready
         )
         return replace(found, has_lost_address=moves.has_lost_address(known, self._wanted))
 
-    def _note_running(self, *, is_serving: bool) -> None:
-        self._paths.in_charge.unlink(missing_ok=True)
-        if is_serving and self._wanted is not None:
-            self._forget_start_mode()  # the hook that started it may not have seen it serve
-            if are_repeated(times := engine_facts.read_crashes(self._paths)):
-                self._store.add_notice(Notice.CRASHES, times[-1])
-            manual_work.note_replaced_data(self.machine)
+    def finish_start(self, engine: EngineFacts) -> EngineFacts:
+        if engine.is_running:
+            self._paths.in_charge.unlink(missing_ok=True)
+        if not engine.is_ready or engine.manual != ManualWork() or self._wanted is None:
+            return engine
+        self._forget_start_mode()  # the hook that started it may not have seen it serve
+        if are_repeated(engine.crashes_s):
+            self._store.add_notice(Notice.CRASHES, engine.crashes_s[-1])
+        manual_work.note_replaced_data(self.machine)
+        started, notices = (
+            self._store.member.load().started_with,
+            self._store.report.load().notices,
+        )
+        return replace(engine, first_urls=frozenset(), started_with=started, notices=notices)
 
     def check_requests(self) -> None:
         url = self._store.addresses.load().serving_url

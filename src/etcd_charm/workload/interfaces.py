@@ -50,14 +50,17 @@ class MemberService(Protocol):
     def read_version(self, engine: str) -> str:
         """Return the version that starts next, or "" if none is installed."""
 
-    def recover(self, known: KnownMember, storage: Path | None) -> None:
-        """Rewrite a lost state file or token file, if the data's own IDs are this member's."""
+    def recover(self, known: KnownMember | None, storage: Path | None) -> None:
+        """Restore a lost account, and a lost state or token file if the data is this member's."""
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         """Write certificates and scripts. A changed configuration waits for the next start."""
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         """Return the state of the process and of its data directory."""
+
+    def finish_start(self, engine: EngineFacts) -> EngineFacts:
+        """Clean up after the start of a member that was seen running; return the updated facts."""
 
     def check_requests(self) -> None:
         """Test whether the member answers with internal errors, for `inspect` to report."""

@@ -19,7 +19,7 @@ from etcd_charm.workload.engines.interface import Addresses, Followed
 from etcd_charm.workload.executor import open_machine
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine import charm_metrics, debug_bundle, host, listeners, occupancy
-from etcd_charm.workload.machine.paths import USER, Paths
+from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import StateStore
 
 logger = logging.getLogger(__name__)
@@ -58,8 +58,6 @@ class LocalHost:
     def check_options(
         self, unit: str, settings: Settings, addresses: Addresses
     ) -> tuple[Problem, ...]:
-        if self._paths.data.exists():  # the member's own ports are known by their user
-            host.ensure_system_user(USER, self._paths.var)
         calendar = schedule.find_flaw(self._paths, unit, settings.snapshot_schedule)
         metrics_port = charm_metrics.read_port(self._paths)
         clash = moves.find_clash(self._store.addresses.load(), settings)

@@ -10,7 +10,6 @@ from unittest import mock
 import ops
 
 from charm import EtcdCharm
-from etcd_charm.cluster.conditions import Report
 from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.cluster.settings import load_settings
 from etcd_charm.reconcile.actions import dispatch
@@ -31,7 +30,7 @@ class ForgetfulCharm(EtcdCharm):
     def __init__(self, framework: ops.Framework) -> None:
         super().__init__(framework)
         reconciler: Any = self._reconciler
-        read, reconcile = reconciler.read_juju, reconciler._reconcile
+        read, reconcile = reconciler.observer.read_juju, reconciler.run
 
         def take_defaults(**how: bool) -> JujuFacts:
             juju: JujuFacts = read(**how)
@@ -40,12 +39,13 @@ class ForgetfulCharm(EtcdCharm):
             juju = replace(juju, record=replace(juju.record, restore=order))
             return replace(juju, settings=settings, has_settings=True) if problems else juju
 
-        def do_nothing() -> Report:
-            juju = read()
-            report: Report = reconciler._report_problems(juju) if juju.problems else reconcile()
-            return report
+        def do_nothing(**how: bool) -> str:
+            if not (juju := read()).problems:
+                return str(reconcile(**how))
+            reconciler._keep(reconciler.hook._report_wrong_options(juju))
+            return ""
 
-        reconciler.read_juju, reconciler._reconcile = take_defaults, do_nothing
+        reconciler.observer.read_juju, reconciler.run = take_defaults, do_nothing
 
     def _on_action(self, event: ops.ActionEvent) -> None:
         with mock.patch.object(dispatch, "_check_options"):
@@ -119,14 +119,14 @@ class HastyCharm(EtcdCharm):
     def __init__(self, framework: ops.Framework) -> None:
         super().__init__(framework)
         reconciler: Any = self._reconciler
-        read = reconciler.read_juju
+        read = reconciler.observer.read_juju
 
         def pass_leavers_over(**how: bool) -> JujuFacts:
             juju: JujuFacts = read(**how)
             staying = tuple(unit for unit in juju.trust_awaited if unit in juju.units_alive)
             return replace(juju, trust_awaited=staying)
 
-        reconciler.read_juju = pass_leavers_over
+        reconciler.observer.read_juju = pass_leavers_over
 
 
 class HastyModel(CertifiedModel):

@@ -278,6 +278,9 @@ class FakeEngine:
             has_swapped=self.has_swapped,
         )
 
+    def finish_start(self, engine: EngineFacts) -> EngineFacts:
+        return engine
+
     def recover(self, known: object, storage: Path | None) -> None:
         """It has no files to lose."""
 

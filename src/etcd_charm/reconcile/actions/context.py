@@ -10,7 +10,7 @@ import ops
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import ClusterView, Facts, MemberView, name_member
 from etcd_charm.reconcile.gather import JujuFacts
-from etcd_charm.reconcile.loop import Reconciler
+from etcd_charm.reconcile.reconciler import Reconciler
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.engines.interface import Fingerprint
 from etcd_charm.workload.interfaces import Maintenance, Workload
@@ -38,8 +38,8 @@ class ActionContext:
 
     def observe(self) -> tuple[JujuFacts, Facts]:
         """Look at Juju and the cluster."""
-        juju = self.reconciler.read_juju(needs_goal_state=self.needs_goal_state)
-        return juju, self.reconciler.observe(juju, None)
+        juju = self.reconciler.observer.read_juju(needs_goal_state=self.needs_goal_state)
+        return juju, self.reconciler.hook.observe(juju)
 
     def probe(self) -> tuple[JujuFacts, Facts]:
         """Look at Juju and the cluster, and send each member requests that change nothing."""
@@ -52,14 +52,14 @@ class ActionContext:
         engine = replace(facts.engine, internal_error=errors.get(name_member(facts.unit), ""))
         return juju, replace(facts, peers=peers, engine=engine)
 
-    def reconcile(self) -> str:
+    def reconcile(self, *, is_pausing: bool = False) -> str:
         """Reconcile this unit; return what kept it from that, if anything did.
 
         A disk that fails ends a hook with an error. An action has recorded something by then, and has to
         take it back or to say so.
         """
         try:
-            return self.reconciler.run()
+            return self.reconciler.run(is_pausing=is_pausing)
         except OSError as error:
             return str(error)
 

@@ -277,12 +277,12 @@ def list_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
 
 
 def rotate_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
-    if context.reconciler.read_juju().is_dying:
+    if context.reconciler.observer.read_juju().is_dying:
         raise ActionRefused("this unit is leaving: it keeps its certificates until it is gone")
     context.workload.store.certificates.change(renews=True)
     context.carry_out()
-    event.set_results({"output": context.reconciler.describe().message})
-    related = context.reconciler.read_juju().related_server
+    event.set_results({"output": context.reconciler.describe().unit.message})
+    related = context.reconciler.observer.read_juju().related_server
     if related is not None and related.key:
         event.set_results({"warning": NOT_RENEWED})
 

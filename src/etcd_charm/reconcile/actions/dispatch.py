@@ -32,6 +32,7 @@ def run_action(context: ActionContext, name: str, event: ops.ActionEvent) -> Non
         event.fail(f"the etcd on this machine is {neighbour}'s: run the action there")
         return
     try:
+        context.reconciler.hook.repair()
         if event.params.get("cancel") is not True:
             _check_options(context, action.needs)
         if action.schedules_hook:
@@ -47,7 +48,7 @@ def run_action(context: ActionContext, name: str, event: ops.ActionEvent) -> Non
 def _check_options(context: ActionContext, needs: Needs) -> None:
     if needs not in (Needs.USABLE_OPTIONS, Needs.VALID_OPTIONS):
         return
-    juju = context.reconciler.read_juju()
+    juju = context.reconciler.observer.read_juju()
     if juju.problems and (needs is Needs.VALID_OPTIONS or not juju.has_settings):
         named = "; ".join(map(str, juju.problems))
         raise ActionRefused(f"nothing was done: wrong option {named}. Correct it first")
@@ -57,7 +58,8 @@ def run_job(context: ActionContext, job: Job) -> None:
     """Run a backup job that a timer or an earlier hook has started."""
     context = replace(context, needs_goal_state=False)
     try:
-        settings = context.reconciler.read_juju(needs_goal_state=False).settings
+        context.reconciler.hook.repair()
+        settings = context.reconciler.observer.read_juju(needs_goal_state=False).settings
         with limiting_time(JOB_S + JOB_S_PER_GIB * settings.quota_bytes // 2**30):
             if job is Job.RESTORE_DRILL:
                 drills.run_if_due(context)

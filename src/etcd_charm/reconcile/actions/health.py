@@ -16,10 +16,10 @@ from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
 def check_health(context: ActionContext, event: ops.ActionEvent) -> None:
     juju, facts = context.probe()
     if not facts.is_leader:  # the leader checks at every look
-        facts = context.reconciler.check_access(facts)
+        facts = context.reconciler.observer.add_access(facts)
         if facts.clients.drift:
-            context.reconciler.wake_peers("access has changed")
-    context.reconciler.keep_observation(juju, facts)
+            context.reconciler.publisher.wake_peers("access has changed")
+    context.reconciler.describe((juju, facts))  # the status then needs no second probe
     report = status.describe_service(facts, decide(facts))
     lines, failing = [], set(map(name_member, facts.internal_errors))
     for member in facts.view.members if facts.view else ():
@@ -40,8 +40,8 @@ def check_health(context: ActionContext, event: ops.ActionEvent) -> None:
 
 def list_conditions(context: ActionContext, event: ops.ActionEvent) -> None:
     reconciler = context.reconciler
-    reports = {"unit": reconciler.describe()}
-    if context.charm.unit.is_leader() and (whole := reconciler.describe_app()):
+    reports = {"unit": reconciler.describe().unit}
+    if context.charm.unit.is_leader() and (whole := reconciler.describe().app):
         reports["app"] = whole
     rows = {scope: _list_rows(report.conditions) for scope, report in reports.items()}
     texts = {scope: "\n".join(map(_format_condition, rows[scope])) for scope in rows}

@@ -160,7 +160,8 @@ def _replace_minority(context: ActionContext, view: ClusterView, hashes: Mapping
     if count <= len(hashes) // 2:
         return "No majority agrees, so nothing is repaired: restore a snapshot"
     minority = [voter for voter in view.voters if hashes[name_of(voter)] != usual]
-    context.reconciler.report_diverged(voter.member_id for voter in minority)
+    context.reconciler.publisher.write_diverged(voter.member_id for voter in minority)
+    context.reconciler.wake("members were compared")
     return f"Replacing {', '.join(map(name_of, minority))}: see juju status"
 
 

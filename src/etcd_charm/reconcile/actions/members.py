@@ -37,7 +37,8 @@ from etcd_charm.reconcile.actions.params import (
     text_field,
 )
 from etcd_charm.reconcile.goal_state import MAINTENANCE
-from etcd_charm.reconcile.loop import describe_full_disk, make_token
+from etcd_charm.reconcile.loop import describe_full_disk
+from etcd_charm.reconcile.observer import make_token
 from etcd_charm.reconcile.relations import bags
 
 QUORUM_TRIES = 3
@@ -166,7 +167,7 @@ def promote_standby(context: ActionContext, event: ops.ActionEvent) -> None:
         raise ActionRefused("this cluster takes writes already: it follows no other one")
     is_forced = event.load_params(ForceParams).force
     revision = context.workload.api.promote_standby(list_urls(view), force=is_forced)
-    context.reconciler.wake_peers("promoted")  # the Juju leader has users to make
+    context.reconciler.publisher.wake_peers("promoted")  # the Juju leader has users to make
     context.reconcile()
     text = f"this cluster took over, with all changes up to revision {revision}"
     event.set_results({"output": text, "revision": str(revision)})
@@ -206,10 +207,10 @@ def _announce_pause(context: ActionContext, facts: Facts) -> None:
     """
     reconciler = context.reconciler
     reconciler.wake("a pause that is cut short leaves its status behind")
-    reconciler.show("pausing")
+    context.charm.unit.status = ops.MaintenanceStatus("pausing")
     voters = {voter.name for voter in demand_view(facts).voters} - {name_member(facts.unit)}
     for _ in range(RIVAL_TRIES):
-        units = reconciler.read_juju().units
+        units = reconciler.observer.read_juju().units
         rivals = [u for u in units if units[u] == MAINTENANCE and name_member(u) in voters]
         if not rivals:
             return
@@ -245,10 +246,9 @@ def _stop_for_pause(context: ActionContext, event: ops.ActionEvent, facts: Facts
         transferee = facts.view.find_transferee()
         if transferee is not None and not transferee.is_full:
             context.workload.api.transfer_leadership(facts.serving_url, transferee.member_id)
-    with context.reconciler.try_pause():
-        problem = context.reconcile()
-        if not problem and not facts.engine.manual.stop:
-            problem = _find_lost_quorum(context, event)
+    problem = context.reconcile(is_pausing=True)
+    if not problem and not facts.engine.manual.stop:
+        problem = _find_lost_quorum(context, event)
     problem = problem or _remember_pause(context, was_running=facts.engine.is_running)
     if problem:
         context.reconcile()
@@ -294,7 +294,7 @@ def resume(context: ActionContext, event: ops.ActionEvent) -> None:
     context.workload.store.member.change(paused=False)
     context.workload.service.take_charge()
     context.carry_out()
-    event.set_results({"output": context.reconciler.describe().message})
+    event.set_results({"output": context.reconciler.describe().unit.message})
 
 
 def rebuild_cluster(context: ActionContext, event: ops.ActionEvent) -> None:
@@ -400,4 +400,4 @@ def adopt_data(context: ActionContext, event: ops.ActionEvent) -> None:
     if juju.is_leader:  # an earlier charm claimed without recording that auth may be on
         context.lead(juju)[bags.ACCESS] = UNKNOWN
     context.carry_out()
-    event.set_results({"output": context.reconciler.describe().message})
+    event.set_results({"output": context.reconciler.describe().unit.message})

@@ -32,7 +32,7 @@ from etcd_charm.reconcile.actions.context import (
 from etcd_charm.reconcile.actions.params import PointParams, path_field, text_field
 from etcd_charm.reconcile.actions.salvaging import open_salvaged
 from etcd_charm.reconcile.gather import JujuFacts
-from etcd_charm.reconcile.loop import make_token
+from etcd_charm.reconcile.observer import make_token
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
@@ -128,7 +128,7 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     obstacle = context.reconcile()
     if obstacle:
         # What cannot begin now must not begin hours later.
-        context.reconciler.withdraw_restore(obstacle)
+        context.reconciler.hook.withdraw_restore(context.reconciler.observer.read_juju(), obstacle)
         if not bag.get(bags.RESTORE):
             bags.write(bag, {bags.RESTORE_FAILURE: ""})
             raise ActionRefused(f"nothing was restored: {obstacle}")

@@ -65,25 +65,23 @@ GRANT_S: Final = 60
 """No event announces that a secret was granted."""
 
 
+def list_refusals(charm: ops.CharmBase) -> tuple[ClientRefusal, ...]:
+    """Return what applications are refused. Only the leader can read those databags."""
+    return tuple(
+        ClientRefusal(relation.app.name, refusal, relation.id)
+        for relation in (list_relations(charm.model, ENDPOINT) if charm.unit.is_leader() else ())
+        for refusal in decode_refusals(relation.data[charm.app])
+    )
+
+
 class ClientAnswers:
     """The leader's side of `etcd-client`."""
 
-    def __init__(self, charm: ops.CharmBase, maintenance: Maintenance) -> None:
+    def __init__(self, charm: ops.CharmBase, maintenance: Maintenance, *, may_grant: bool) -> None:
         self._charm = charm
         self._maintenance = maintenance
-        self.is_wake = False
-        self.needs_wake = False
-        """Whether an answer waits for nothing else."""
-
-    def list_refusals(self) -> tuple[ClientRefusal, ...]:
-        """Return what applications are refused, as their databags say."""
-        if not self._charm.unit.is_leader():
-            return ()
-        return tuple(
-            ClientRefusal(relation.app.name, refusal, relation.id)
-            for relation in list_relations(self._charm.model, ENDPOINT)
-            for refusal in decode_refusals(relation.data[self._charm.app])
-        )
+        self._may_grant = may_grant
+        self._needs_wake = False
 
     def serve(self, juju: JujuFacts, facts: Facts) -> Waiting | None:
         """Go on with all requests; return what the leader has to come back for."""
@@ -112,6 +110,8 @@ class ClientAnswers:
             is_behind |= self._answer(bag, client, own, juju, facts)
         if is_behind:
             return Waiting("letting in applications", WokenBy.TIMER, NEXT_S)
+        if self._needs_wake:
+            return Waiting("granting secrets", WokenBy.TIMER, NEXT_S)
         if any(v.refusal is not None and v.refusal.code == UNREADABLE for v in verdicts):
             return Waiting("waiting for a secret to be granted", WokenBy.TIMER, GRANT_S)
         return None
@@ -180,9 +180,11 @@ class ClientAnswers:
     def _may_tell(self, bag: ops.RelationDataContent, key: str, *names: str) -> bool:
         """Whether secrets are granted already, or this hook may grant them; else ask for a wake."""
         new = _list_new(bag, key, *names)
-        if not new or (self.is_wake and not credentials.drop_unrecorded(self._charm.model, new)):
+        if not new or (
+            self._may_grant and not credentials.drop_unrecorded(self._charm.model, new)
+        ):
             return True
-        self.needs_wake = True
+        self._needs_wake = True
         return False
 
     def _is_far(self, relation: ops.Relation) -> bool:

@@ -201,13 +201,12 @@ class Publisher:
         bags.write(own, content)
         is_unlisted = facts.has_unlisted_data and not own.get(bags.MEMBER_ID)
         bags.write(own, {bags.UNLISTED_DATA: "yes" if is_unlisted else ""})
-        self.show_disk(facts)
 
-    def write_nonce(self, nonce: str) -> None:
+    def wake_peers(self, reason: str) -> None:
         """Change this unit's databag, which gives all other units a hook."""
         relation = self._peer_relation
         if relation is not None:
-            bags.write(relation.data[self._charm.unit], {bags.NONCE: nonce})
+            relation.data[self._charm.unit][bags.NONCE] = f"{reason} {secrets.token_hex(4)}"
 
     def write_diverged(self, members: Iterable[MemberId]) -> None:
         """Name the members that differ from a majority. IDs are never reused, so they may stay."""
@@ -215,13 +214,6 @@ class Publisher:
         if relation is not None:
             text = " ".join(f"{member_id:x}" for member_id in sorted(members))
             bags.write(relation.data[self._charm.unit], {bags.DIVERGED: text})
-
-    def read_diverged(self) -> frozenset[MemberId]:
-        """Return the members that any unit has named so."""
-        peers = self._peer_relation
-        shown = [peers.data[unit] for unit in (self._charm.unit, *peers.units)] if peers else []
-        ids = (word for bag in shown for word in bag.get(bags.DIVERGED, "").split())
-        return frozenset(MemberId(int(word, 16)) for word in ids)
 
     def show_disk(self, facts: Facts) -> None:
         """Tell the peers how much room this member has."""

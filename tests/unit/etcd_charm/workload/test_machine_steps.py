@@ -214,7 +214,7 @@ def test_adopted_data_is_forced_once_although_the_action_was_cut_short(machine):
     machine.fill()
     machine.workload.adopt_data("token", None)
     assert machine.is_forced()
-    machine.workload.inspect("token", None)
+    machine.workload.finish_start(machine.workload.inspect("token", None))
     assert "force-new-cluster" not in machine.paths.config.read_text()
     assert not machine.is_forced()
 
