@@ -10,9 +10,8 @@ from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.disk import DISK_FULL_BYTES
 from etcd_charm.cluster.facts import ClusterView, Facts, MemberView, name_member
 from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace, Step
+from etcd_charm.cluster.usage import COMPACT_PERCENT
 
-COMPACT_PERCENT: Final = 70
-"""Of the quota, in use. The rest takes the writes that arrive until the next hook."""
 FORECAST_FACTOR: Final = 6
 """Writes are at risk if so many times the last five minutes' growth would fill the quota."""
 URGENT_PERCENT: Final = 95

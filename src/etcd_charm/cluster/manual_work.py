@@ -6,6 +6,8 @@ from etcdwire.data_classes import frozen
 
 WAIT_S: Final = 900
 """How long a stopped member stays stopped, from the stop or from the last change of its data."""
+FILES_MOVED: Final = "files moved"
+"""Begins the status text of a raftkvd that has stopped serving for that reason."""
 EDITED: Final = "edited"
 """Takes the place of the configuration's fingerprint if the member was started on an edited one."""
 

@@ -12,6 +12,8 @@ SAMPLE_INTERVAL_S: Final = 200
 TREND_SPAN_S: Final = 900
 """A shorter burst is no trend."""
 NEAR_QUOTA_PERCENT: Final = 80
+COMPACT_PERCENT: Final = 70
+"""Of the quota, in use. The rest takes the writes that arrive until the next hook."""
 FORECAST_HOURS: Final = 4
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from etcd_charm.cluster.manual_work import ManualStop, ManualWork, StrayData
+from etcd_charm.cluster.manual_work import FILES_MOVED, ManualStop, ManualWork, StrayData
 from etcd_charm.cluster.notices import Notice
 from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.machine import host, open_files
@@ -24,8 +24,6 @@ from etcd_charm.workload.repair import REPLACE_S
 
 logger = logging.getLogger(__name__)
 
-FILES_MOVED: Final = "files moved"
-"""Begins the status text of a raftkvd that has stopped serving for that reason."""
 OVERWRITTEN: Final = "was overwritten"
 SETTLED_S: Final = 10
 """Files that have changed more recently may be part of a copy in progress."""

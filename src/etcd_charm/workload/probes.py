@@ -5,7 +5,6 @@ engine, and change no key and no revision.
 """
 
 import contextlib
-import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -21,9 +20,6 @@ LEASE_S: Final = 60
 FAULTS: Final = (Code.INTERNAL, Code.UNKNOWN, Code.UNIMPLEMENTED, Code.DEADLINE_EXCEEDED)
 """Every other code is a refusal on purpose, as by an alarm."""
 _NO_LEASE: Final = int.from_bytes(b"no lease", "big")
-_INTERNAL_ERRORS: Final = re.compile(
-    rb'^grpc_server_handled_total\{grpc_code="Internal".*\} (\S+)$', re.MULTILINE
-)
 
 Probe = Callable[[Client], object]
 """Returns `False` for a wrong answer."""
@@ -122,4 +118,4 @@ def _run(
 def count_internal_errors(url: str, tls: ClientTLS) -> int | None:
     """Return how many requests a member has failed so since its start; `None` if it does not say."""
     metrics = member_metrics.fetch(url, tls)
-    return int(sum(map(float, _INTERNAL_ERRORS.findall(metrics)))) if metrics else None
+    return member_metrics.count_internal_errors(metrics) if metrics else None

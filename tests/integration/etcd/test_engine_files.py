@@ -41,6 +41,7 @@ from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import FirstStart, StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcd_charm.workload.upkeep import Upkeep
+from etcd_charm.workload.watcher import Watcher
 from etcdwire import messages
 from kvclient import Client, ClientTLS, KvClientError, RequestError
 from raftkv.replication.etcd_stop import StoppedEtcd, make_mark
@@ -134,6 +135,15 @@ def test_deleting_a_user_raises_the_auth_revision(started: Started) -> None:
     assert admin.read_auth(view, access) == before
     admin.keep_access([url], dataclasses.replace(access, gone=("alice",)))
     assert admin.read_auth(view, access).revision > before.revision > 0
+
+
+def test_the_watcher_reads_alarms_and_size(started: Started, tmp_path: Path) -> None:
+    url = started[1].client_url
+    watcher = Watcher(Paths(ROOT, tmp_path), "etcd/0", "etcd-member", (), 100_000, url, url)
+    sample = watcher.sample_health()
+    assert sample.problems == (False,)
+    assert sample.fill_percent > 0
+    assert watcher.sample_metrics().auth_revision > 0
 
 
 def test_the_charm_and_this_etcd_understand_each_other(started: Started) -> None:

@@ -38,7 +38,7 @@ from tests.unit.etcd_charm.conftest import DECLARED, FakeGoalState
 REPEAT_S = 10
 """Juju repeats a failed hook, and the charm's timers a wake."""
 NOTICE_S = 20
-"""The unit that leads looks at the options this often: see `templates/watch.sh.j2`."""
+"""The unit that leads looks at the options this often: see `workload.watcher`."""
 BOOT = ("install", "config_changed", "start")
 
 

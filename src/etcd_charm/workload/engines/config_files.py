@@ -8,15 +8,13 @@ import json
 import os
 import re
 import shlex
+import sys
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
 import jinja2
 
-from etcd_charm.cluster.disk import DISK_FULL_BYTES, DISK_FULL_INODES
-from etcd_charm.cluster.etcd_space import COMPACT_PERCENT
-from etcd_charm.cluster.usage import NEAR_QUOTA_PERCENT
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.interface import Engine, Followed, Wanted
 from etcd_charm.workload.machine import host
@@ -99,7 +97,6 @@ def render_files(
     options.update(list_follow_options(paths, wanted.followed))
     steady = FirstStart(f"{wanted.member_name}={wanted.peer_url}", "existing")
     settings, former = wanted.settings, mode.former
-    peer_ports = dict.fromkeys((settings.peer_port, former.peer_port))
     ports = [settings.client_port, settings.peer_port, settings.legacy_port]
     ports += [settings.metrics_ports[0], former.client_port, former.peer_port]
     context = {
@@ -113,19 +110,13 @@ def render_files(
         "wake_unit": service.name_wake(wanted.unit, "stopped"),
         "wake_properties": shlex.join(service.list_wake_properties()),
         "wake_command": shlex.join(service.list_wake_command(wanted.unit, paths.charm)),
-        "ask_s": service.ASK_S,
-        "size_s": service.SIZE_CHECK_S,
-        "compact_percent": COMPACT_PERCENT,
-        "near_quota_bytes": settings.quota_bytes * NEAR_QUOTA_PERCENT // 100,
-        "disk_full_kib": DISK_FULL_BYTES >> 10,
-        "disk_full_inodes": DISK_FULL_INODES,
-        "ask_command": shlex.join(service.list_ask_command(wanted.unit)),
+        "watch_command": _format_watch_command(paths, engine, wanted, former),
+        "installed_ns": Path(__file__).stat().st_ctime_ns,
         "user": USER,
         "memory_limit_bytes": settings.memory_limit_bytes,
         "first": mode.first_start or steady,
         "is_first_start": mode.first_start is not None,
         "watch_service": service.WATCH,
-        "peer_ports": "|".join(f"{port:04X}" for port in peer_ports if port),
         "proxy_variables": " ".join(host.PROXY_VARIABLES),
         "needs_low_port": any(0 < port < LEAST_FREE_PORT for port in ports),
         "listen_client": list_client_listeners(wanted, former),
@@ -146,6 +137,21 @@ def render_files(
         needrestart=render("needrestart.conf.j2"),
         audit_rotation=render("audit.logrotate.j2") if settings.audit_log != "off" else "",
     )
+
+
+def _format_watch_command(
+    paths: Paths, engine: Engine, wanted: Wanted, former: FormerListeners
+) -> str:
+    fields = {
+        "unit": wanted.unit,
+        "service": engine.service,
+        "peer_ports": sorted({wanted.settings.peer_port, former.peer_port} - {0}),
+        "quota_bytes": wanted.settings.quota_bytes,
+        "metrics_url": list_metrics_listeners(wanted, former),
+        "etcd_url": wanted.client_url if engine.name == "etcd" else "",
+    }
+    program = [sys.executable, "-S", "-B", "-m", "etcd_charm.workload.watcher"]
+    return shlex.join([*program, str(paths.charm), json.dumps(fields)])
 
 
 def write_scripts(paths: Paths, files: Rendered) -> None:

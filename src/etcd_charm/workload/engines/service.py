@@ -42,11 +42,7 @@ BEHIND_ANOTHER_S = 30
 BEHIND_HOOKS = 4
 """On a busy machine that delay is so many times what this hook has taken: it has to outlast the next."""
 WATCH = "etcd-watch"
-"""The service that watches the engine's connections for members that are gone."""
-ASK_S = 20
-"""Between two looks at the options. A look takes the agent a tenth of a second."""
-SIZE_CHECK_S = 5
-"""Between two looks at the size of an etcd, which has to be compacted before it is full."""
+"""The service that runs `workload.watcher`."""
 WAKE_EVENT = "cluster_wake"
 """Name of the charm's own event that a timer dispatches."""
 _DEADLINE = re.compile(r"-at(\d+)\.timer$")
@@ -352,11 +348,6 @@ def list_dispatch_command(unit: str, charm: Path, event: str) -> list[str]:
     """Return the command that runs one of the charm's own events. See `own_events` for the `exec`."""
     dispatch = f"JUJU_DISPATCH_PATH=hooks/{event} exec {charm}/dispatch"
     return ["/usr/bin/juju-exec", "-u", unit, dispatch]
-
-
-def list_ask_command(unit: str) -> list[str]:
-    """Return the command that prints the options as Juju has them now, without a hook."""
-    return ["/usr/bin/juju-exec", "-u", unit, "config-get --format=json"]
 
 
 def is_wake() -> bool:

@@ -27,6 +27,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from etcd_charm.cluster.disk import DISK_FULL_INODES, Disk
+
 PROGRAM_TIMEOUT_S = 120.0
 """No program of the distribution that is called here takes longer unless it hangs."""
 DIES_WITH_HOOK = ("setpriv", "--pdeathsig=KILL", "--")
@@ -255,6 +257,16 @@ def read_properties(service: str, *names: str) -> Mapping[str, str]:
     text = run_program(["systemctl", "show", f"--property={','.join(names)}", service])
     pairs = (line.partition("=") for line in text.splitlines() if "=" in line)
     return {name: value for name, _, value in pairs}
+
+
+def read_disk(folder: Path) -> Disk:
+    """Return how full a folder's file system is. btrfs has no fixed number of inodes."""
+    if not os.path.isdir(folder):  # noqa: PTH112 - `Path.is_dir` raises on a failing disk
+        return Disk()
+    usage, system = shutil.disk_usage(folder), os.statvfs(folder)
+    is_read_only = bool(system.f_flag & os.ST_RDONLY)
+    lacks_inodes = system.f_files > 0 and system.f_favail < DISK_FULL_INODES
+    return Disk(usage.total, usage.free, is_read_only=is_read_only, lacks_inodes=lacks_inodes)
 
 
 def has_content(path: Path, content: str | bytes) -> bool:

@@ -187,7 +187,7 @@ class Paths:
 
     @property
     def watch(self) -> Path:
-        """The script that gives the charm a hook when a member is gone."""
+        """The script that starts `workload.watcher`."""
         return self.var / "watch.sh"
 
     @property

@@ -5,15 +5,15 @@ application. Where that file disagrees with the IDs in the data, `recovery` rewr
 """
 
 import hashlib
-import os
 import shutil
 import time
 import uuid
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.disk import DISK_FULL_BYTES, DISK_FULL_INODES, Disk
+from etcd_charm.cluster.disk import DISK_FULL_BYTES, Disk
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.notices import Notice
@@ -184,17 +184,9 @@ class DataDirectory:
         home = self.choose_home(storage)
         if not home.is_dir():
             return Disk()
-        usage, system = shutil.disk_usage(home), os.statvfs(home)
-        counts_inodes = system.f_files > 0  # btrfs makes them as it needs them
-        return Disk(
-            usage.total,
-            usage.free,
-            is_read_only=bool(system.f_flag & os.ST_RDONLY),
-            lacks_inodes=counts_inodes and system.f_favail < DISK_FULL_INODES,
-            is_local=home == self._paths.local,
-            is_root_full=home != self._paths.local
-            and shutil.disk_usage(self._paths.root).free < DISK_FULL_BYTES,
-        )
+        is_local = home == self._paths.local
+        is_root_full = not is_local and shutil.disk_usage(self._paths.root).free < DISK_FULL_BYTES
+        return replace(host.read_disk(home), is_local=is_local, is_root_full=is_root_full)
 
     def mark(self, home: Path, token: str) -> None:
         """Say whose data this is."""

@@ -3,7 +3,6 @@
 import datetime as dt
 import os
 import shutil
-import signal
 import stat
 import subprocess
 import tarfile
@@ -26,16 +25,13 @@ from etcd_charm.workload.certificates import (
 )
 from etcd_charm.workload.engines import config_files, install
 from etcd_charm.workload.engines.builds import Builds, read_version
-from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import Addresses, Authorities, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.key_files import KeyFiles
-from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import FirstStart, StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
-from tests.kit.waiting import wait_for
 
 ROOT = Path(__file__).resolve().parents[4]
 NOW = dt.datetime(2026, 1, 2, tzinfo=dt.timezone.utc)
@@ -390,230 +386,6 @@ def test_a_clean_exit_always_wakes_the_charm_and_a_crash_loop_once_a_minute(path
     assert [stop("exit-code"), stop("signal"), stop("success")] == [True, False, True]
     os.utime(paths.last_crash, (0, 0))
     assert stop("exit-code")
-
-
-TABLE = """  sl  local_address rem_address   st tx_queue rx_queue
-   0: 0100000A:094C 00000000:0000 0A 00000000:00000000 00:00000000
-   1: 0100000A:9C40 0200000A:094C 01 00000000:00000000 00:00000000
-   2: 0100000A:9C41 0300000A:094C {state} 00000000:00000000 00:00000000
-   3: 0100000A:094C 0900000A:9C42 01 00000000:00000000 00:00000000
-"""
-
-
-def render_watch(paths: Paths, authorities: Authorities, metrics_port: int = 0) -> str:
-    """Without a port for metrics the script asks no member."""
-    wanted = make_wanted(authorities, settings=Settings(metrics_port=metrics_port))
-    engine = RaftkvEngine(paths)
-    return config_files.render_files(paths, engine, wanted, paths.var, config_files.STEADY).watch
-
-
-def test_a_member_that_is_gone_gives_the_charm_a_hook(paths, authorities, tmp_path):
-    """The first table has two members, the later ones one; a client of the peer port is nobody."""
-    told = tmp_path / "told"
-    host.write_file(paths.wake, f'#!/bin/sh\necho "$SERVICE_RESULT" >>{told}\n', mode=0o755)
-    (tmp_path / "tcp").write_text(TABLE.format(state="01"))
-    script = tmp_path / "watch.sh"
-    script.write_text(render_watch(paths, authorities))
-    environment = {"PATH": os.environ["PATH"], "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
-    seen = (tmp_path / "tcp").stat().st_atime_ns
-    watch = subprocess.Popen(["/bin/sh", str(script)], env=environment, start_new_session=True)
-    try:
-        wait_for(lambda: (tmp_path / "tcp").stat().st_atime_ns > seen, 10, "the first look")
-        (tmp_path / "tcp").write_text(TABLE.format(state="06"))
-        # The shell makes the file before it writes to it.
-        wait_for(lambda: told.exists() and told.read_text(), 10, "the hook")
-        assert told.read_text() == "success\n"
-    finally:
-        os.killpg(watch.pid, signal.SIGKILL)
-        watch.wait()
-
-
-def test_a_cluster_that_ends_to_take_writes_gives_the_charm_a_hook(paths, authorities, tmp_path):
-    """Another cluster took over from it, which Juju does not know."""
-    told, standing = tmp_path / "told", tmp_path / "standing"
-    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
-    host.write_file(
-        tmp_path / "systemctl",
-        f'#!/bin/sh\necho "$*" >>{told}.asked\ncat {standing}\n',
-        mode=0o755,
-    )
-    script = tmp_path / "watch.sh"
-    script.write_text(render_watch(paths, authorities))
-    path = f"{tmp_path}:{os.environ['PATH']}"
-    environment = {"PATH": path, "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
-    asked = told.with_suffix(".asked")
-
-    def say(text: str) -> None:
-        """Say it until the script has looked twice."""
-        host.write_file(standing, text, mode=0o644)  # at once: a reader would mix two texts
-        before = count_lines(asked)
-        wait_for(lambda: count_lines(asked) >= before + 3, 60, "it looks")
-
-    standing.write_text("")
-    command = ["/bin/sh", str(script)]
-    with subprocess.Popen(command, env=environment, start_new_session=True) as watch:
-        try:
-            for text in ("loading: 5 %, 5 of 100", "serving", "loading: 7 %, 7 of 100", "serving"):
-                say(text)
-            assert not told.exists(), "a start is no news"
-            say("serving, retired for https://other:2379")
-            assert count_lines(told) == 1
-            assert "StatusText" in asked.read_text()
-        finally:
-            os.killpg(watch.pid, signal.SIGKILL)
-
-
-def test_a_disk_that_is_full_or_has_room_again_gives_the_charm_a_hook(
-    paths, authorities, tmp_path
-):
-    told, free = tmp_path / "told", tmp_path / "free"
-    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
-    table = f'printf "Avail Inodes IFree\\n%s\\n" "$(cat {free})"'
-    host.write_file(tmp_path / "df", f'#!/bin/sh\necho "$*" >>{free}.asked\n{table}\n', mode=0o755)
-    script = tmp_path / "watch.sh"
-    script.write_text(render_watch(paths, authorities))
-    path = f"{tmp_path}:{os.environ['PATH']}"
-    environment = {"PATH": path, "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
-    asked = free.with_suffix(".asked")
-    host.write_file(free, "70000 99 50", mode=0o644)
-    command = ["/bin/sh", str(script)]
-    with subprocess.Popen(command, env=environment, start_new_session=True) as watch:
-        try:
-            for room, hooks_count in (
-                ("70000 99 50", 0),
-                ("60000 99 50", 1),
-                ("50000 99 50", 1),
-                ("70000 99 50", 2),
-                ("70000 99 1", 3),
-                ("70000 0 0", 4),
-                ("70000 - -", 4),
-            ):
-                host.write_file(free, room, mode=0o644)
-                before = count_lines(asked)
-                wait_for(lambda before=before: count_lines(asked) >= before + 3, 60, "it looks")
-                assert count_lines(told) == hooks_count, room
-            assert str(paths.data) in asked.read_text()
-        finally:
-            os.killpg(watch.pid, signal.SIGKILL)
-
-
-def test_options_that_change_without_a_hook_are_noticed_by_the_unit_that_leads(
-    paths, authorities, tmp_path
-):
-    """Juju 4.0 sends no config-changed for a reset."""
-    told, options = tmp_path / "told", tmp_path / "options"
-    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
-    juju = tmp_path / "juju-exec"
-    host.write_file(juju, f'#!/bin/sh\necho "$*" >>{juju}.asked\ncat {options}\n', mode=0o755)
-    script = tmp_path / "watch.sh"
-    script.write_text(render_watch(paths, authorities).replace("/usr/bin/juju-exec", str(juju)))
-    environment = {"PATH": os.environ["PATH"], "TABLES": str(tmp_path), "ASK_S": "0.05"}
-    options.write_text('{"quota":"4G"}')
-    machine = open_workload(paths).host
-    command = ["/bin/sh", str(script)]
-    with subprocess.Popen(command, env=environment, start_new_session=True) as watch:
-        try:
-            machine.watch_options(is_wanted=True)
-            wait_for(lambda: count_lines(told) == 1, 10, "what was set before the first look")
-            assert juju.with_suffix(".asked").read_text().startswith("-u etcd/0 config-get")
-            options.write_text('{"quota":"auto"}')
-            wait_for(lambda: count_lines(told) == 2, 10, "the reset")
-            machine.watch_options(is_wanted=False)
-            asked = count_lines(juju.with_suffix(".asked"))
-            options.write_text('{"quota":"8G"}')
-            machine.watch_options(is_wanted=True)
-            wait_for(lambda: count_lines(told) == 3, 10, "a change while another unit led")
-            assert count_lines(juju.with_suffix(".asked")) > asked
-            wait_for(paths.options_seen.read_text, 10, "the watch remembers")
-            machine.watch_options(is_wanted=True, has_changed=True)
-            wait_for(
-                lambda: count_lines(told) == 4, 10, "a change and its reset between two looks"
-            )
-        finally:
-            os.killpg(watch.pid, signal.SIGKILL)
-
-
-def test_an_alarm_that_is_raised_or_ends_gives_the_charm_a_hook(paths, authorities, tmp_path):
-    """At the quota every write fails, and the status said "healthy" until `update-status`."""
-    told, said = tmp_path / "told", tmp_path / "said"
-    asked = said.with_suffix(".asked")
-    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
-    host.write_file(tmp_path / "curl", f'#!/bin/sh\necho "$*" >>{asked}\ncat {said}\n', mode=0o755)
-    script = tmp_path / "watch.sh"
-    script.write_text(render_watch(paths, authorities, metrics_port=22_381))
-    path = f"{tmp_path}:{os.environ['PATH']}"
-    environment = {"PATH": path, "TABLES": str(tmp_path), "ASK_S": "0.05"}
-    host.write_file(said, "", mode=0o644)
-    command = ["/bin/sh", str(script)]
-    with subprocess.Popen(command, env=environment, start_new_session=True) as watch:
-        try:
-            for answer, hooks_count in (
-                ('{"health":"true","reason":""}', 0),
-                ("", 0),
-                ('{"health":"false","reason":"ALARM NOSPACE"}', 1),
-                ("", 1),
-                ('{"health":"false"}', 1),
-                ('{"health":"true"}', 2),
-            ):
-                host.write_file(said, answer, mode=0o644)
-                before = count_lines(asked)
-                wait_for(lambda before=before: count_lines(asked) >= before + 3, 20, "it looks")
-                assert count_lines(told) == hooks_count, answer
-            assert "http://127.0.0.1:22381/health" in asked.read_text()
-        finally:
-            os.killpg(watch.pid, signal.SIGKILL)
-
-
-def test_a_certificate_that_is_due_gives_the_charm_one_hook(paths, authorities, tmp_path):
-    told, clock, asked = tmp_path / "told", tmp_path / "clock", tmp_path / "asked"
-    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
-    host.write_file(tmp_path / "date", f"#!/bin/sh\ncat {clock}\n", mode=0o755)
-    host.write_file(tmp_path / "df", f"#!/bin/sh\necho looked >>{asked}\n", mode=0o755)
-    script = tmp_path / "watch.sh"
-    script.write_text(render_watch(paths, authorities))
-    path = f"{tmp_path}:{os.environ['PATH']}"
-    environment = {"PATH": path, "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
-    with subprocess.Popen(["/bin/sh", script], env=environment, start_new_session=True) as watch:
-        try:
-            for due_s, now_s, hooks_count in ((9, 8, 0), (9, 9, 1), (9, 10, 1), (20, 30, 2)):
-                host.write_file(clock, f"{now_s}\n", mode=0o644)
-                host.write_file(paths.server_due, f"{due_s}\n", mode=0o644)
-                before = count_lines(asked)
-                wait_for(lambda before=before: count_lines(asked) >= before + 3, 60, "it looks")
-                assert count_lines(told) == hooks_count, (due_s, now_s)
-        finally:
-            os.killpg(watch.pid, signal.SIGKILL)
-
-
-def count_lines(file: Path) -> int:
-    return len(file.read_text().splitlines()) if file.exists() else 0
-
-
-def test_an_etcd_is_asked_for_alarms_without_a_request_of_version_2(paths, authorities, tmp_path):
-    """etcd 3.4 logs one for /health, and 3.6 does not start on such a log."""
-    told, said, asked = tmp_path / "told", tmp_path / "said", tmp_path / "asked"
-    engine, script = EtcdEngine(paths), tmp_path / "watch.sh"
-    wanted = make_wanted(authorities)
-    files = config_files.render_files(paths, engine, wanted, paths.var, config_files.STEADY)
-    assert "2381/health" not in files.watch
-    script.write_text(files.watch)
-    host.write_file(paths.environment, files.environment, mode=0o600)
-    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
-    tool = f'#!/bin/sh\necho "$ETCDCTL_ENDPOINTS" >>{asked}\ncat {said}\n'
-    host.write_file(engine.program.with_name("etcdctl"), tool, mode=0o755)
-    host.write_file(said, "", mode=0o644)
-    environment = {"PATH": os.environ["PATH"], "TABLES": str(tmp_path), "ASK_S": "0.05"}
-    with subprocess.Popen(["/bin/sh", script], env=environment, start_new_session=True) as watch:
-        try:
-            well, full = '{"version":"3.4.23"}', '{"version":"3.4.23","errors":["alarm:NOSPACE"]}'
-            for answer, hooks_count in ((well, 0), (full, 1), ("", 1), (well, 2)):
-                host.write_file(said, answer, mode=0o644)
-                before = count_lines(asked)
-                wait_for(lambda before=before: count_lines(asked) >= before + 3, 20, "it looks")
-                assert count_lines(told) == hooks_count, answer
-            assert wanted.client_url in asked.read_text()
-        finally:
-            os.killpg(watch.pid, signal.SIGKILL)
 
 
 def test_storage_that_is_too_small_is_told_the_size_with_its_reserve(paths, tmp_path, monkeypatch):
