@@ -13,46 +13,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from etcd_charm.cluster import steps
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.crashes import are_repeated
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import (
-    ClusterView,
-    EngineFacts,
-    MemberId,
-    RebuildState,
-)
+from etcd_charm.cluster.facts import ClusterView, EngineFacts, MemberId, RebuildState
 from etcd_charm.cluster.identity import KnownMember
 from etcd_charm.cluster.manual_work import EDITED, ManualWork
 from etcd_charm.cluster.members.guard import ORDERS, RESTARTS
 from etcd_charm.cluster.notices import Notice
-from etcd_charm.cluster.steps import (
-    AddLearner,
-    BeginRepair,
-    CompactHistory,
-    Defragment,
-    DisarmNoSpace,
-    DropFormerCopy,
-    EndLostRestore,
-    FinishRepair,
-    ForceAlone,
-    FoundCluster,
-    GiveUpRestore,
-    HandOver,
-    KeepAccess,
-    Promote,
-    RemoveMember,
-    RestartMember,
-    SetDataAside,
-    StartJoiner,
-    StartMember,
-    Step,
-    StopForRebuild,
-    StopMember,
-    SwapRestored,
-    UpdateMember,
-    UpgradeMember,
-)
 from etcd_charm.workload import (
     cluster_view,
     engine_facts,
@@ -70,20 +39,11 @@ from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.backups import restoring, schedule
 from etcd_charm.workload.engines import builds, config_files, service
 from etcd_charm.workload.engines.etcd import EtcdEngine
-from etcd_charm.workload.engines.interface import (
-    Engine,
-    Prepared,
-    Supplies,
-    Wanted,
-)
+from etcd_charm.workload.engines.interface import Engine, Prepared, Supplies, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.interfaces import Maintenance
 from etcd_charm.workload.key_files import KeyFiles
-from etcd_charm.workload.machine import (
-    charm_metrics,
-    damage_file,
-    host,
-)
+from etcd_charm.workload.machine import charm_metrics, damage_file, host
 from etcd_charm.workload.machine.edited_files import reporting_edits
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import FirstStart, StateStore
@@ -95,9 +55,16 @@ FINGERPRINT_CHARS = 16
 FRESH_S = 1.0
 """If `prepare` finds no manual work, that holds this long for the next `inspect` of a serving member."""
 TLS_FILES = ("server.crt", "server.key", "client-ca.crt", "peer.crt", "peer.key", "peer-ca.crt")
-REPLACING = (FoundCluster, StartJoiner, SetDataAside, SwapRestored, GiveUpRestore, EndLostRestore)
+REPLACING = (
+    steps.FoundCluster,
+    steps.StartJoiner,
+    steps.SetDataAside,
+    steps.SwapRestored,
+    steps.GiveUpRestore,
+    steps.EndLostRestore,
+)
 """The steps that may put another data directory in place."""
-CONTROLLING = (*REPLACING, *ORDERS, *RESTARTS, BeginRepair, StartMember)
+CONTROLLING = (*REPLACING, *ORDERS, *RESTARTS, steps.BeginRepair, steps.StartMember)
 """The steps that may stop or start the member."""
 
 
@@ -292,7 +259,7 @@ class LocalService:
             cluster_view.note_quorum(self._store.absence, view, int(time.time()))
         return view
 
-    def execute(self, step: Step, view: ClusterView | None) -> None:
+    def execute(self, step: steps.Step, view: ClusterView | None) -> None:
         if isinstance(step, CONTROLLING):
             self.take_charge()
             self._paths.crashes.unlink(missing_ok=True)
@@ -300,60 +267,62 @@ class LocalService:
             self._store.storage.note(data_created="")
         self._run(step, view)
 
-    def _run(self, step: Step, view: ClusterView | None) -> None:
+    def _run(self, step: steps.Step, view: ClusterView | None) -> None:
         urls = order_urls(view)
         match step:
-            case FoundCluster(token):
+            case steps.FoundCluster(token):
                 desired = self._desired
                 first = FirstStart(f"{desired.member_name}={desired.peer_url}", "new")
                 self._data.create(token, self.storage)
                 self._start_first(first)
                 self._store.member.change(founded_token=token)
-            case AddLearner(peer_url):
+            case steps.AddLearner(peer_url):
                 self._admin.add_learner(urls, peer_url)
-            case StartJoiner():
+            case steps.StartJoiner():
                 self._start_joiner(urls)
-            case StartMember():
+            case steps.StartMember():
                 self._start()
-            case RestartMember():
+            case steps.RestartMember():
                 self._restart(view)
-            case UpgradeMember():
+            case steps.UpgradeMember():
                 self._upgrade(step, view)
-            case StopMember():
+            case steps.StopMember():
                 self._service.stop()
-            case Promote(member_id, wait_s):
+            case steps.Promote(member_id, wait_s):
                 self._admin.promote_within(urls, member_id, wait_s)
-            case HandOver(member_id):
+            case steps.HandOver(member_id):
                 self._admin.transfer_leadership(
                     self._store.addresses.load().serving_url, member_id
                 )
-            case RemoveMember(member_id):
+            case steps.RemoveMember(member_id):
                 self._admin.remove_member(urls, member_id)
-            case UpdateMember(member_id, peer_url):
+            case steps.UpdateMember(member_id, peer_url):
                 self._admin.update(urls, member_id, peer_url)
-            case SetDataAside():
+            case steps.SetDataAside():
                 self._service.stop()
                 self._data.set_aside(self.storage, is_repair=step.is_repair)
-            case BeginRepair() if view is not None:
+            case steps.BeginRepair() if view is not None:
                 self._hand_over_before_restart(view)
                 repair.begin(self.machine, step)
-            case FinishRepair() if view is not None:
+            case steps.FinishRepair() if view is not None:
                 repair.finish(self.machine, self._maintenance, view, self._desired.member_name)
-            case CompactHistory() | Defragment() | DisarmNoSpace() if view is not None:
+            case steps.CompactHistory() | steps.Defragment() | steps.DisarmNoSpace() if (
+                view is not None
+            ):
                 space.reclaim(self._store.space, self._maintenance, step, view)
-            case DropFormerCopy():
+            case steps.DropFormerCopy():
                 self._data.drop_former()
-            case StopForRebuild(rebuild_id):
+            case steps.StopForRebuild(rebuild_id):
                 rebuild.stop(self.machine, rebuild_id, self._desired.token, self.storage)
-            case ForceAlone(rebuild_id):
+            case steps.ForceAlone(rebuild_id):
                 self._force_alone(rebuild_id)
-            case KeepAccess(access):
+            case steps.KeepAccess(access):
                 self._admin.keep_access(urls, access)
-            case SwapRestored(restore_id):
+            case steps.SwapRestored(restore_id):
                 self._swap_restored(restore_id)
-            case EndLostRestore():
+            case steps.EndLostRestore():
                 restoring.end_lost(self.machine, self.storage)
-            case GiveUpRestore(restore_id, reason):
+            case steps.GiveUpRestore(restore_id, reason):
                 if not restoring.give_up(self._store.storage, restore_id, reason):
                     self._swap_restored(restore_id)
 
@@ -430,7 +399,7 @@ class LocalService:
         if not self._service.restart(when_stopped=self._remember_start):
             raise Retry("the engine is restarting")
 
-    def _upgrade(self, step: UpgradeMember, view: ClusterView | None) -> None:
+    def _upgrade(self, step: steps.UpgradeMember, view: ClusterView | None) -> None:
         staged = self._engine.builds.staged.name
         self._store.demand_room()
         failure = ""
@@ -447,7 +416,7 @@ class LocalService:
             logger.error("the engine %s has failed: %s", staged, failure)
         self._store.trial.change(failed_build=staged, failed_attempt=step.attempt, failure=failure)
 
-    def _try_staged(self, step: UpgradeMember, view: ClusterView | None) -> str:
+    def _try_staged(self, step: steps.UpgradeMember, view: ClusterView | None) -> str:
         """Restart the member with the staged engine, and keep that or return; say why it failed."""
         machine, url = self.machine, self._desired.client_url
         if view is not None:

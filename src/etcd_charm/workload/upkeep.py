@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TypeVar
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.workload.admin import Admin, ask_revision, read_roles
@@ -30,6 +31,7 @@ PAUSE_LEASE_S = 60
 """Longer than a member takes to stop. An action that is cut short holds other pauses up this long."""
 RETRY_NOTICE = re.compile(r"^.*\nRetrying for up to .*\n", re.MULTILINE)
 """What raftkvctl tells someone who waits at a terminal: an error, and that it goes on."""
+_Answer = TypeVar("_Answer")
 
 
 class Upkeep(Maintenance):
@@ -41,8 +43,8 @@ class Upkeep(Maintenance):
         self._program = program
 
     def _ask(
-        self, urls: Sequence[str], ask: Callable[[Client], object], timeout_s: float
-    ) -> object:
+        self, urls: Sequence[str], ask: Callable[[Client], _Answer], timeout_s: float
+    ) -> _Answer:
         problem = "no member answers"
         for url in urls:
             try:
@@ -76,7 +78,6 @@ class Upkeep(Maintenance):
         # A call that is told to try again later does so for all its time: a short one goes first.
         present = self._ask(urls, ask_revision, CALL_TIMEOUT_S)
         wanted = revision or present
-        assert isinstance(wanted, int)
 
         def ask(client: Client) -> None:
             request = messages.CompactionRequest(wanted, physical)
@@ -95,9 +96,7 @@ class Upkeep(Maintenance):
             client.call(path, request, messages.DefragmentResponse, is_write=True)
             return before, client.status().db_size_bytes
 
-        done = self._ask([url], ask, SLOW_TIMEOUT_S)
-        assert isinstance(done, tuple)
-        return done
+        return self._ask([url], ask, SLOW_TIMEOUT_S)
 
     def disarm_alarms(self, urls: Sequence[str], *, only_nospace: bool = False) -> int:
 
@@ -113,9 +112,7 @@ class Upkeep(Maintenance):
                 client.call(path, request, messages.AlarmResponse, is_write=True)
             return len(raised)
 
-        done = self._ask(urls, ask, CALL_TIMEOUT_S)
-        assert isinstance(done, int)
-        return done
+        return self._ask(urls, ask, CALL_TIMEOUT_S)
 
     def save_applied_index(self, urls: Sequence[str]) -> None:
         self._ask(urls, save_applied_index, CALL_TIMEOUT_S)
@@ -124,21 +121,15 @@ class Upkeep(Maintenance):
         self._ask(urls, lambda client: set_role(client, name, role), CALL_TIMEOUT_S)
 
     def list_users(self, urls: Sequence[str]) -> tuple[str, ...]:
-        done = self._ask(urls, lambda client: client.user_list(), CALL_TIMEOUT_S)
-        assert isinstance(done, tuple)
-        return done
+        return self._ask(urls, lambda client: client.user_list(), CALL_TIMEOUT_S)
 
     def read_revision(self, url: str) -> int:
-        done = self._ask([url], ask_revision, CALL_TIMEOUT_S)
-        assert isinstance(done, int)
-        return done
+        return self._ask([url], ask_revision, CALL_TIMEOUT_S)
 
     def read_roles(
         self, urls: Sequence[str], names: Collection[str]
     ) -> Mapping[str, Sequence[str]]:
-        done = self._ask(urls, lambda client: read_roles(client, names), CALL_TIMEOUT_S)
-        assert isinstance(done, dict)
-        return done
+        return self._ask(urls, lambda client: read_roles(client, names), CALL_TIMEOUT_S)
 
     def diagnose(self, urls: Sequence[str], *, since: str, at: str) -> str:
         tls = self._admin.tls
@@ -159,6 +150,4 @@ class Upkeep(Maintenance):
             answer = client.hash_kv(revision)
             return Fingerprint(answer.hash, answer.compact_revision, answer.revision)
 
-        done = self._ask([url], ask, SLOW_TIMEOUT_S)
-        assert isinstance(done, Fingerprint)
-        return done
+        return self._ask([url], ask, SLOW_TIMEOUT_S)

@@ -54,12 +54,22 @@ class Publisher:
     def _peer_relation(self) -> ops.Relation | None:
         return find_peer_relation(self._charm.model)
 
+    @property
+    def _app_bag(self) -> ops.RelationDataContent | None:
+        """The application's peer databag, if this unit may write it."""
+        relation = self._peer_relation
+        return (
+            relation.data[self._charm.app] if relation and self._charm.unit.is_leader() else None
+        )
+
+    def _write_own(self, content: dict[str, str]) -> None:
+        if relation := self._peer_relation:
+            bags.write(relation.data[self._charm.unit], content)
+
     def write_app(self, writes: AppWrites) -> None:
         """Record the leader's decisions for all units."""
-        relation = self._peer_relation
-        if relation is None or not self._charm.unit.is_leader():
+        if (bag := self._app_bag) is None:
             return
-        bag = relation.data[self._charm.app]
         if writes.makes_authorities:
             credentials.make_authorities(self._charm.app, self._charm.model, bag)
             bag[bags.FOLDER] = secrets.token_hex(4)
@@ -110,10 +120,8 @@ class Publisher:
 
     def keep_issued(self, juju: JujuFacts) -> None:
         """Take over what units have handed out: their databags go with them. Leader only."""
-        relation = self._peer_relation
-        if relation is None or not self._charm.unit.is_leader():
+        if (bag := self._app_bag) is None:
             return
-        bag = relation.data[self._charm.app]
         content = {bags.ISSUED: credentials.encode_with_ended(bag, bags.ISSUED, juju.issued)}
         if bag.get(bags.REVOKING):
             content[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, juju.revoked)
@@ -122,10 +130,9 @@ class Publisher:
 
     def write_users(self, clients: ClientFacts) -> None:
         """Record the roles of certificates' users, so that a restore readmits nobody. Leader only."""
-        relation = self._peer_relation
-        if relation is None or not self._charm.unit.is_leader() or clients.auth_history is None:
+        bag, users = self._app_bag, clients.users
+        if bag is None or clients.auth_history is None:
             return
-        bag, users = relation.data[self._charm.app], clients.users
         before = bags.decode_lists(bag, bags.LAST_ROLES)
         after = {user.name: user.last_roles for user in users if user.last_roles is not None}
         for line in list_role_changes(
@@ -150,11 +157,7 @@ class Publisher:
 
     def withdraw_restore(self, order: Restore, reason: str) -> None:
         """Say that this unit gives a restore up, where its machine may not be able to remember."""
-        relation = self._peer_relation
-        if relation is None:
-            return
-        step = f"{order.restore_id} {RestoreState.FAILED.value}"
-        bags.write(relation.data[self._charm.unit], {bags.RESTORE_STEP: step})
+        self._write_own({bags.RESTORE_STEP: f"{order.restore_id} {RestoreState.FAILED.value}"})
         self.write_app(AppWrites(ends_restore=True, restore_failure=reason))
 
     def write_unit(
@@ -204,28 +207,20 @@ class Publisher:
 
     def wake_peers(self, reason: str) -> None:
         """Change this unit's databag, which gives all other units a hook."""
-        relation = self._peer_relation
-        if relation is not None:
-            relation.data[self._charm.unit][bags.NONCE] = f"{reason} {secrets.token_hex(4)}"
+        self._write_own({bags.NONCE: f"{reason} {secrets.token_hex(4)}"})
 
     def write_diverged(self, members: Iterable[MemberId]) -> None:
         """Name the members that differ from a majority. IDs are never reused, so they may stay."""
-        relation = self._peer_relation
-        if relation is not None:
-            text = " ".join(f"{member_id:x}" for member_id in sorted(members))
-            bags.write(relation.data[self._charm.unit], {bags.DIVERGED: text})
+        self._write_own({bags.DIVERGED: " ".join(f"{member:x}" for member in sorted(members))})
 
     def show_disk(self, facts: Facts) -> None:
         """Tell the peers how much room this member has."""
-        relation = self._peer_relation
-        if relation is not None:
-            flags = {
-                bags.BAD_DISK: facts.engine.disk.is_bad,
-                bags.LOW_DISK: facts.engine.disk.is_low,
-                bags.NO_ROOM_FOR_COPY: lacks_room_for_copy(facts),
-            }
-            content = {key: "yes" if is_set else "" for key, is_set in flags.items()}
-            bags.write(relation.data[self._charm.unit], content)
+        flags = {
+            bags.BAD_DISK: facts.engine.disk.is_bad,
+            bags.LOW_DISK: facts.engine.disk.is_low,
+            bags.NO_ROOM_FOR_COPY: lacks_room_for_copy(facts),
+        }
+        self._write_own({key: "yes" if is_set else "" for key, is_set in flags.items()})
 
     def request_certificate(self, juju: JujuFacts, prepared: Prepared | None) -> None:
         """Ask the related authority for a server certificate, in both forms of the interface.
@@ -296,11 +291,9 @@ class Publisher:
 
     def forget_consumers(self) -> None:
         """Withdraw the certificates of applications that are not related any more."""
-        relation = self._peer_relation
-        if relation is None or not self._charm.unit.is_leader():
-            return
-        live = frozenset(str(consumer.id) for consumer in self._list_consumers())
-        credentials.forget_consumers(self._charm.model, relation.data[self._charm.app], live)
+        if (bag := self._app_bag) is not None:
+            live = frozenset(str(consumer.id) for consumer in self._list_consumers())
+            credentials.forget_consumers(self._charm.model, bag, live)
 
     def open_ports(self, settings: Settings) -> None:
         """Open the ports of both planes.

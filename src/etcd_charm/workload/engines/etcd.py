@@ -64,7 +64,6 @@ RESTORE_TIMEOUT_S: Final = 1800.0
 VERSION_TIMEOUT_S: Final = 5.0
 _MACHINES: Final = {"x86_64": 62, "aarch64": 183, "ppc64le": 21, "s390x": 22, "riscv64": 243}
 """ELF's `e_machine` by the kernel's name of the machine."""
-_BIG_ENDIAN: Final = ("s390x",)
 
 
 class EtcdEngine(Engine):

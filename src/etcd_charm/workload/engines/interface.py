@@ -105,8 +105,6 @@ class Wanted:
     """The server certificate of a related authority, instead of one of our own."""
     revoked: tuple[int, ...] = ()
     """Serial numbers of client certificates that are not welcome any more."""
-    former_requests: tuple[str, ...] = ()
-    """Certificate requests that this unit shows, newest first."""
     wants_request: bool = False
     """An authority is related, so there has to be a request."""
     server_bundle: str = ""
