@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from kvbackup.errors import BackupError
-from kvbackup.repository.layout import SEQUENCE
+from kvbackup.repository.layout import LINEAGE, SEQUENCE
 from kvbackup.storage.interface import Entry
 
 
@@ -16,6 +16,7 @@ class FakeStore:
         self.places: dict[str, str] = {}
         self.origins: dict[str, str] = {}
         self.sequences: dict[str, str] = {}
+        self.lineages: dict[str, str] = {}
         self.made: dict[str, str] = {}
 
     def list_objects(self, folder: str, skipped: str = "") -> list[Entry]:
@@ -42,6 +43,7 @@ class FakeStore:
     def read_metadata(self, name: str) -> dict[str, str]:
         found = {"place": self.places.get(name), "origin": self.origins.get(name)}
         found[SEQUENCE] = self.sequences.get(name)
+        found[LINEAGE] = self.lineages.get(name)
         return {key: value for key, value in found.items() if value}
 
     def write(self, name: str, data: bytes) -> None:
@@ -57,6 +59,7 @@ class FakeStore:
         self.places[name] = metadata.get("place", "")
         self.origins[name] = metadata.get("origin", "")
         self.sequences[name] = metadata.get(SEQUENCE, "")
+        self.lineages[name] = metadata.get(LINEAGE, "")
 
     def delete(self, names: Iterable[str]) -> None:
         for name in names:

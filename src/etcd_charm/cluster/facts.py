@@ -411,6 +411,7 @@ class ClusterView:
     """Client URLs of lost members at which another cluster answers."""
     rival_urls: frozenset[str] = frozenset()
     """Client URLs whose members have another cluster ID, or a quorum of their own."""
+    term: int = 0
 
     @property
     def is_being_filled(self) -> bool:

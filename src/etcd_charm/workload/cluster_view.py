@@ -161,6 +161,7 @@ def probe(connect: Connect, urls: Sequence[str], marks: Marks) -> ClusterView | 
         round_trip_ms=max((present[url].round_trip_ms for url in awake), default=0),
         is_empty=bool(answers) and all(status.revision == 1 for status in answers),
         revision=max((status.revision for status in answers), default=0),
+        term=max((status.raft_term for status in answers), default=0),
         foreign_urls=frozenset(foreign),
         rival_urls=frozenset(
             url for url in urls if marks.fit(url, said[url]) and _is_rival(said[url], best)

@@ -85,9 +85,7 @@ def compare_keys(client: Client, last: int, keys: Mapping[bytes, m.KeyValue | No
         except RequestError as error:
             if is_passing(error):
                 raise
-            return (
-                Relation.UNKNOWN
-            )  # compacted, retired or not allowed: who reads on hears of that
+            return Relation.UNKNOWN  # compacted, retired or denied: the next read reports it
         archived = Evidence(revision=last, content=[row] if row else [])
         if compare_histories(archived, Evidence(content=found)).is_forked:
             return Relation.FORKED

@@ -51,6 +51,7 @@ from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
 from kvbackup.errors import BackupError
 from kvbackup.repository.histories import name_history
 from kvbackup.repository.layout import Kind, format_place
+from kvbackup.repository.lineage import Lineage, is_fork
 from kvbackup.repository.repository import Repository
 
 logger = logging.getLogger(__name__)
@@ -100,7 +101,7 @@ def take_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     }
     try:
         if repository := Past(context.charm, context.workload, event.log).open():
-            shown["id"] = _upload(context, repository, written.path, Kind.MANUAL, place)
+            shown["id"] = _upload(context, facts, repository, written.path, Kind.MANUAL, place)
     except (NeedsOperator, BackupError) as error:
         raise ActionRefused(f"the snapshot is on this unit only: {error}") from error
     finally:
@@ -130,17 +131,27 @@ def _save(
     workload = context.workload
     # During a rebuild no branch is recorded for what the survivor has.
     cluster_id = facts.view.cluster_id if facts.view and facts.record.rebuild is None else 0
-    stored = _find_unwatched_revision(context, facts, cluster_id)
+    stored, saved = _find_unwatched_end(context, facts, cluster_id)
     first = workload.api.read_revision([url])
     written = workload.snapshots.save_snapshot(url, target, second)
     last = workload.api.read_revision([url])
-    if 0 < last < stored:  # the member has caught up, so the cluster has lost these revisions
+    present = _read_lineage(facts)
+    has_forked = present is not None and is_fork(saved, present, has_archived_keys=False)
+    if last and (last < stored or has_forked):  # a member that gives a revision has caught up
         begin_branch(context.charm)
     return written, format_place(cluster_id, first, last, read_branch(context.charm))
 
 
-def _find_unwatched_revision(context: ActionContext, facts: Facts, cluster_id: int) -> int:
-    """Return the revision that the cluster must have, if no archiver checks that; otherwise 0."""
+def _read_lineage(facts: Facts) -> Lineage | None:
+    if facts.view is None or not facts.view.has_quorum:
+        return None
+    return Lineage(facts.view.term, frozenset(one.member_id for one in facts.view.voters))
+
+
+def _find_unwatched_end(
+    context: ActionContext, facts: Facts, cluster_id: int
+) -> tuple[int, Lineage | None]:
+    """Return the revision and lineage that the cluster must continue, unless an archiver checks that."""
     if (
         facts.is_leader
         and cluster_id
@@ -150,15 +161,20 @@ def _find_unwatched_revision(context: ActionContext, facts: Facts, cluster_id: i
         with suppress(NeedsOperator, BackupError):  # the upload reports it
             if repository := Past(context.charm, context.workload).open():
                 history = name_history(cluster_id, read_branch(context.charm))
-                return repository.find_snapshot_revision(history)
-    return 0
+                return repository.find_snapshot_revision(history), repository.find_lineage(history)
+    return 0, None
 
 
 def _upload(
-    context: ActionContext, repository: Repository, path: Path, kind: Kind, place: str
+    context: ActionContext,
+    facts: Facts,
+    repository: Repository,
+    path: Path,
+    kind: Kind,
+    place: str,
 ) -> str:
     with context.workload.snapshots.open_snapshot(path) as stream:
-        return repository.add_snapshot(path.name, stream, kind, place)
+        return repository.add_snapshot(path.name, stream, kind, place, _read_lineage(facts))
 
 
 def take_scheduled(context: ActionContext, job: Job) -> None:
@@ -222,7 +238,7 @@ def _try_scheduled(context: ActionContext, juju: JujuFacts, facts: Facts, job: J
     path = workload.snapshots.keep_snapshot(taken.path, *local)
     try:
         repository = Past(context.charm, context.workload, logger.info).open()
-        snapshot_id = _upload(context, repository, path, kind, place) if repository else ""
+        snapshot_id = _upload(context, facts, repository, path, kind, place) if repository else ""
     except (NeedsOperator, BackupError) as error:
         raise NeedsOperator(Code.BACKUP_FAILING, f"it is on {juju.unit} only: {error}") from error
     try:

@@ -74,3 +74,18 @@ def test_without_an_archiver_a_snapshot_notices_that_the_disks_were_rolled_back(
     writer.save(b.engine.cluster.cluster_id, 99)
     saved = act(b, replace(state, config={"archive-age": 0}), "snapshot")["snapshot"]["id"]
     assert writer.choose().base.snapshot_id == saved
+
+
+@pytest.mark.parametrize(("terms", "histories"), [((2, 3), 1), ((2, 1_000_002, 3), 3)])
+def test_without_an_archiver_each_side_of_a_forced_start_has_its_own_history(
+    app, writer, monkeypatch, terms, histories
+):
+    b, state = app
+    state, view = replace(state, config={"archive-age": 0}), b.engine.cluster.view()
+    found = set()
+    for term in terms:
+        monkeypatch.setattr(b.engine.cluster, "view", lambda term=term: replace(view, term=term))
+        state = b.run(b.context.on.action("snapshot"), state)
+        saved = b.context.action_results["snapshot"]["id"]
+        found.add(writer.store.read_metadata(saved)["place"].partition("/")[0])
+    assert len(found) == histories
