@@ -15,8 +15,8 @@ from hypothesis import HealthCheck, settings
 
 from localjuju.machines.nspawn import missing_prerequisites
 from tests.kit.held_mutexes import holds_robust_mutex
-from tests.kit.sweeps import IS_LONG
-from tests.parts import PARTS, find_group, find_part, is_long_only
+from tests.kit.sweeps import FIRST_SEED, SWEEP
+from tests.parts import GATE, PARTS, TIERS, Selection, find_group, find_part, select_part
 
 settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -73,13 +73,42 @@ def _machines_problem() -> str:
     return missing_prerequisites()
 
 
-ORDER = ("integration/etcd/", "integration/localjuju", "integration", "simulation", "")
+ORDER = (
+    "kubernetes",
+    "integration/etcd/",
+    "integration/localjuju",
+    "integration",
+    "simulation",
+    "",
+)
 """Files run in parallel, and those that take minutes must not start last."""
 _FAILED_STORIES = pytest.StashKey[set[Path]]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--part", choices=PARTS, help="run one part of the long tests")
+    parser.addoption("--tier", choices=TIERS, default="default", help="the last tier to run")
+    parser.addoption("--part", choices=PARTS, help="run one part of ./run test-long")
+    parser.addoption("--gate", choices=GATE, help="run one part of ./run test-release")
+
+
+def pytest_report_header() -> str:
+    return f"seeds: FIRST_SEED={FIRST_SEED} SWEEP={SWEEP}"
+
+
+def _select(config: pytest.Config) -> Selection:
+    if config.option.gate:
+        return GATE[config.option.gate]
+    if config.option.part:
+        return select_part(config.option.part)
+    return Selection(tuple(PARTS), TIERS[: TIERS.index(config.option.tier) + 1])
+
+
+def _tier_of(item: pytest.Item) -> str:
+    """A test's own mark overrides that of its file. Of several own marks, the later tier counts."""
+    for node in item.iter_parents():
+        if marked := [mark.name for mark in node.own_markers if mark.name in TIERS]:
+            return max(marked, key=TIERS.index)
+    return "default"
 
 
 @pytest.hookimpl(wrapper=True)
@@ -98,21 +127,23 @@ def _name_of(path: Path) -> str:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leave out other parts and long files. pytest does not ask about a file that was named."""
+    """Leave out other parts. pytest does not ask about a file that was named."""
     if not collection_path.match("test_*.py"):
         return None
-    name, part = _name_of(collection_path), config.getoption("--part")
-    if part is not None:
-        return find_part(name) != part or None
-    return (is_long_only(name) and not IS_LONG) or None
+    return find_part(_name_of(collection_path)) not in _select(config).parts or None
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int) -> None:
+    is_default = _select(terminalreporter.config).tiers == ("default",)
+    if is_default and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+        terminalreporter.write_line("No default test matches. For long ones: ./run test-long PATH")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not IS_LONG:
-        config.hook.pytest_deselected(items=[i for i in items if i.get_closest_marker("long")])
-        items[:] = [item for item in items if not item.get_closest_marker("long")]
-        items.sort(key=lambda item: item.get_closest_marker("last_by_default") is not None)
+    tiers = _select(config).tiers
+    config.hook.pytest_deselected(items=[item for item in items if _tier_of(item) not in tiers])
+    items[:] = [item for item in items if _tier_of(item) in tiers]
     names = {path: _name_of(path) for path in {item.path for item in items}}
     turns = {path: [*map(name.startswith, ORDER)].index(True) for path, name in names.items()}
     items.sort(key=lambda item: (turns[item.path], names[item.path]))

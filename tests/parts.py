@@ -1,11 +1,13 @@
-"""Which tests run when. Patterns are paths below ``tests/``, without ``.py``.
+"""Which tests run together. Patterns are paths below ``tests/``, without ``.py``.
 
-``./run test`` runs everything except the files in ``LONG_ONLY`` and the tests marked ``long``. It covers
-ordinary use and single failures. ``./run test-long PART`` runs all tests of one part, with more seeds and
-with time limits.
+A test's mark alone decides its tier. ``./run test`` runs the unmarked tests, ``./run test-release`` adds
+those marked ``long``, and ``./run test-long`` adds those marked ``weekly``.
 """
 
 from fnmatch import fnmatch
+from typing import NamedTuple
+
+TIERS = ("default", "long", "weekly")
 
 
 def _daemon(names: str) -> tuple[str, ...]:
@@ -59,54 +61,44 @@ PARTS = {
     "simulations": ("simulation/*",),
     "unit": ("*",),
 }
-"""A file belongs to the first part that matches."""
+"""The parts of ``./run test-long``. A file belongs to the first part that matches."""
 
-LONG_ONLY = (
-    *SPEED,
-    "compatibility/*",
-    "conformance/raftkvctl/test_same_as_etcdctl",
-    *_charm("cluster_view compiled_engine networks"),
-    "integration/clients/test_http_clients",
-    "integration/localjuju/plain/test_interleavings",
-    "integration/localjuju/plain/test_killed_agent",
-    "integration/localjuju/test_faults",
-    "integration/localjuju/test_foreign",
-    "integration/localjuju/test_jubilant",
-    "integration/localjuju/test_machines",
-    "integration/localjuju/test_model",
-    "integration/kvclient/test_behind_nginx",
-    "integration/kvclient/test_cancelled_locks",
-    "integration/kvclient/test_forks",
-    "integration/kvclient/test_interrupted_waits",
-    "integration/stores/*",
-    "simulation/charm/test_dead_members",
-    "simulation/charm/test_lost_records",
-    "simulation/charm/test_troubles",
-    "simulation/charm/test_unattended_year",
-    "simulation/promotions/test_cases",
-    "simulation/test_diagnoses",
-    "simulation/test_links",
-    "simulation/test_repository_model",
-    "simulation/test_restored_locks",
-    "simulation/test_shared_clock",
-    "integration/etcd/three_units/*",
-    *_daemon(
-        """
-        advertised_urls ages archive_behind_proxies archive_of_standbys archiver audit_files
-        backups_under_load clocks dashboard dashboard_pictures diagnose disarmed_etcd disk_full
-        empty_first_key ended_archive file_systems flipped_disk_bits force_new_cluster
-        forced_etcd former_primary grpc_proxy held_commands ignored_children impossible_states
-        interrupted_commands killed_promotions lagging_member large_stores last_voter late_times
-        limits metrics mistakes monitoring moved_voter new_voters partitions peer_links power_cut
-        power_cut_of_log probes promotions_from_etcd proxy proxy_certificates restart_flags
-        rights_of_laggards shared_ports slow_clients slow_snapshots special_requests standby_*
-        standbys_in_circles stopped_etcd stopping testing_package transfers twin_standbys
-        unix_sockets unknown_alarms unstarted_standby watch_and_stats withheld_deletions workers
-        wrong_setups
-        """
+
+class Selection(NamedTuple):
+    """What one run of pytest takes."""
+
+    parts: tuple[str, ...]
+    tiers: tuple[str, ...] = ("long",)
+    workers: int = 3
+
+
+_SIMULATIONS = ("simulations", "charm-simulations")
+GATE = {
+    "default": Selection(tuple(one for one in PARTS if one not in _SIMULATIONS), ("default",), 4),
+    "simulations": Selection(_SIMULATIONS, ("default", "long"), 2),
+    "engine": Selection(("engine", "faults", "disks", "unit")),
+    "backups": Selection(("backups", "standbys")),
+    "speed": Selection(("speed",), workers=1),
+    "clients": Selection(("clients", "kubernetes")),
+    "compiled": Selection(("compiled",), workers=1),
+    "compatibility": Selection(("compatibility", "compatibility-charm")),
+    "localjuju": Selection(("localjuju",)),
+    "manual": Selection(("manual", "manual-recovery", "manual-charmhub"), workers=2),
+    "charm-life": Selection(
+        tuple(
+            f"charm-{one}"
+            for one in ("life", "operations", "storage", "upgrades", "etcd", "options")
+        )
     ),
-)
-"""Sweeps, load, rare faults, side features, and what ``test_three_units`` covers in short."""
+    "charm-healing": Selection(
+        ("charm-healing", "charm-by-hand", "charm-sweep-alone", "charm-sweep-paused")
+    ),
+}
+"""The parts of ``./run test-release``. Each has enough files to keep two cores busy."""
+
+
+def select_part(name: str) -> Selection:
+    return Selection((name,), TIERS, workers=2)
 
 
 def find_part(name: str) -> str:
@@ -119,13 +111,5 @@ def find_group(name: str) -> str:
     return part if part in {"charm-operations", "speed"} else name
 
 
-def is_long_only(name: str) -> bool:
-    return _matches(name, LONG_ONLY)
-
-
 def _matches(name: str, patterns: tuple[str, ...]) -> bool:
     return any(fnmatch(name, pattern) for pattern in patterns)
-
-
-if __name__ == "__main__":
-    print(*PARTS)

@@ -27,7 +27,9 @@ def _assemble_tree(folder: Path) -> Path:
     return tree
 
 
-def check_released_tests(folder: Path, patterns: Sequence[str], **variables: str) -> None:
+def check_released_tests(
+    folder: Path, patterns: Sequence[str], *selection: str, **variables: str
+) -> None:
     """Fail unless the matching files pass, apart from the listed exceptions."""
     tree = _assemble_tree(folder)
     found = sorted(path for pattern in patterns for path in tree.glob(f"tests/{pattern}.py"))
@@ -38,7 +40,7 @@ def check_released_tests(folder: Path, patterns: Sequence[str], **variables: str
         options = ["-q", "--tb=short", "-preleased_engine", "--continue-on-collection-errors"]
         options += [f"--junitxml={report}", f"--basetemp={scratch}/t"]
         options += [f"--deselect={name}" for name in INTERNAL]
-        status = run_python(tree, "-m", "pytest", *options, *files, **variables)
+        status = run_python(tree, "-m", "pytest", *options, *selection, *files, **variables)
         assert status in {0, 1}, "pytest did not finish"
         cases = list(ET.parse(report).iter("testcase"))
     failed = [

@@ -4,6 +4,8 @@ import pytest
 
 from tests.compatibility.released_tests import check_released_tests
 
+pytestmark = pytest.mark.long
+
 COMMANDS = (
     "raftkvctl archive backups_in_repositories export locks ls restore saved_files top undo usage"
 )

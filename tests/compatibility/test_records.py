@@ -1,8 +1,12 @@
 """Today's code still shows the status codes, result keys, relation data and lock outcomes of each release."""
 
+import pytest
+
 from tests.compatibility.exceptions import CHANGED
 from tests.compatibility.record import list_losses, make_record, read_record
 from tests.kit.releases import RELEASES
+
+pytestmark = pytest.mark.long
 
 RECORDED = RELEASES[RELEASES.index("6cec0a17") :]
 """Status codes began with 0.2.0."""

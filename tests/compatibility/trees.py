@@ -24,7 +24,7 @@ def check_out(commit: str, folder: Path) -> Path:
 
 def run_python(tree: Path, *arguments: str, **variables: str) -> int:
     """Run Python on a tree's sources, in a network namespace that has only loopback."""
-    dropped = ("AWS_", "PYTEST_", "RAFTKV_LONG", "SWEEP")
+    dropped = ("AWS_", "PYTEST_", "FIRST_SEED", "SWEEP")
     environment = {name: text for name, text in os.environ.items() if not name.startswith(dropped)}
     environment |= {
         "AWS_EC2_METADATA_DISABLED": "true",

@@ -17,7 +17,7 @@ from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.kubernetes.api_server import DEFINITION, DEFINITIONS, THINGS, ApiServer, make_thing
 
-pytestmark = [pytest.mark.long, needs_go]
+pytestmark = [pytest.mark.weekly, needs_go]
 
 OBJECTS = 300
 

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.kit.go import go, needs_go
+from tests.kit.sweeps import weekly_after_first
 
 ENGINE = Path(sys.executable).with_name("raftkvd")
 TIME_LIMIT = "30m"
@@ -26,7 +27,7 @@ _OUTCOME = re.compile(r"^--- (PASS|FAIL|SKIP): (\S+)", re.MULTILINE)
 pytestmark = [pytest.mark.long, needs_go]
 
 
-@pytest.mark.parametrize(
+@weekly_after_first(
     ("package", "least"),
     [
         ("storage/etcd3", 70),

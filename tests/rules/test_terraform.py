@@ -87,6 +87,7 @@ def test_wrong_values_are_refused_before_anything_is_deployed(tmp_path, words, p
 
 
 @needs_terraform
+@pytest.mark.weekly
 @pytest.mark.skipif(not PROVIDERS, reason="TERRAFORM_PROVIDERS names no provider juju/juju")
 def test_the_provider_takes_the_module(tmp_path):
     shutil.copytree(MODULE, tmp_path / "module")

@@ -26,7 +26,7 @@ from kvclient.archive.collector import SILENT_S, Collector, Look
 from kvclient.archive.folder import History
 from kvclient.archive.passes import Passes
 from raftkvctl.past.archived import Continuation
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 
 SEEDS = 30 * SWEEP
 LEASES_LEFT_OPEN = (411, 1013, 1807, 2082)
@@ -340,7 +340,7 @@ def run(seed: int, directory: Path) -> None:
     world.check(directory)
 
 
-@pytest.mark.parametrize("seed", [*range(SEEDS), *LEASES_LEFT_OPEN])
+@pytest.mark.parametrize("seed", [*list_seeds(SEEDS), *LEASES_LEFT_OPEN])
 def test_the_archive_is_the_history(seed: int, tmp_path: Path) -> None:
     run(seed, tmp_path)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 from tests.scripts.test_raft_scripts import replay
 from tests.simulation.clusters.cluster import FAULTS_MIN, OPERATIONS_MIN, SeedReport
 from tests.simulation.clusters.mutants import MUTANTS, planted
@@ -76,9 +76,9 @@ def _check(outcome: SeedReport | Failure) -> SeedReport:
     return outcome
 
 
-@pytest.mark.parametrize("first", range(1, SEEDS + 1, CHUNK))
+@pytest.mark.parametrize("first", list_seeds(SEEDS, CHUNK))
 def test_seeds(first: int) -> None:
-    for seed in range(first, min(first + CHUNK, SEEDS + 1)):
+    for seed in range(first + 1, first + CHUNK + 1):
         report = _check(run_seed(seed))
         assert report.simulated_s >= 30
         assert report.operations_count >= OPERATIONS_MIN

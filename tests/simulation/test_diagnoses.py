@@ -19,8 +19,10 @@ from raftkvctl.cluster.diagnosing import (
     select_problems,
 )
 from raftkvctl.cluster.diagnosis import GAP_MS, Problem
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 from tests.simulation.diagnoses.history import EPOCH_S, STILL, UNHEARD, Fault, History, plant
+
+pytestmark = pytest.mark.long
 
 SEEDS = 12 * SWEEP
 SAMPLE_S = 7
@@ -208,12 +210,12 @@ def draw(seed: int, folder: Path) -> Case:
     return Case(history, first_s + rng.uniform(80, 150))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS))
 def test_a_history(seed: int, tmp_path: Path) -> None:
     draw(seed, tmp_path).check()
 
 
-@pytest.mark.parametrize("seed", range(SEEDS // 3))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 3))
 def test_no_absences_bring_an_alarm_back(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     began_s, kind = rng.uniform(15, 40), rng.choice(("quota", "corrupt"))
@@ -227,7 +229,7 @@ def test_no_absences_bring_an_alarm_back(seed: int, tmp_path: Path) -> None:
         assert alarm.touches(*case.find_span(problem), SAMPLE_S), problem
 
 
-@pytest.mark.parametrize("seed", range(SEEDS // 3))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 3))
 def test_a_link_that_flaps(seed: int, tmp_path: Path) -> None:
     rng, faults, at_s = random.Random(seed), [], 20.0
     while at_s < 80:

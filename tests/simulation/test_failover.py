@@ -6,7 +6,7 @@ from raftkv.replica import forwarding
 from raftkv.replica.codecs.batch import decode_header, encode_batch
 from raftkv.replica.forwarding import Forwarding
 from raftkv.replica.proposals import Proposals
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import FIRST_SEED, SWEEP
 from tests.simulation.clusters.failover import Failovers
 from tests.simulation.clusters.world import Violation, World
 
@@ -61,7 +61,7 @@ PLANTED = {
 
 
 @pytest.mark.parametrize("is_strained", [False, True], ids=["no errors", "true errors"])
-@pytest.mark.parametrize("seed", range(1, SWEEP + 1))
+@pytest.mark.parametrize("seed", range(FIRST_SEED + 1, FIRST_SEED + SWEEP + 1))
 def test_failovers(seed, is_strained):
     assert Failovers(World(seed), is_strained=is_strained).run_failovers() > 1000
 

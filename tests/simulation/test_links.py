@@ -9,10 +9,12 @@ from collections.abc import Iterator
 import pytest
 
 from raftkv.raft.core import RaftCore
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import FIRST_SEED, SWEEP
 from tests.simulation.clusters.cluster import Cluster
 from tests.simulation.clusters.mutants import planted
 from tests.simulation.clusters.world import MILLISECOND, SECOND, Violation, World
+
+pytestmark = pytest.mark.long
 
 TICK_MAX = 55 * MILLISECOND
 SETTLE_TIMEOUTS = 5
@@ -109,11 +111,10 @@ def name_of(cut: Cut) -> str:
 
 @pytest.mark.parametrize("cut", THREE, ids=name_of)
 def test_three_members(cut: Cut) -> None:
-    for seed in range(1, SWEEP + 1):
+    for seed in range(FIRST_SEED + 1, FIRST_SEED + SWEEP + 1):
         check(seed, 3, cut)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("cut", FIVE, ids=name_of)
 def test_five_members(cut: Cut) -> None:
     check(5, 5, cut)

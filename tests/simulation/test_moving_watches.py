@@ -28,7 +28,7 @@ from tests.kit.one_member import OneMember
 from tests.kit.rows import DictRows
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.slow_stream import SlowStream
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 
 SEEDS = 15 * SWEEP
 MUTANT_SEEDS = 30
@@ -235,7 +235,7 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_every_guarantee_holds_wherever_a_client_goes() -> None:
-    for seed in range(SEEDS):
+    for seed in list_seeds(SEEDS):
         World(seed).run()
         with shrunken_limits(random.Random(seed)):
             World(seed).run()

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.replica.step import Replica
 from tests.kit.scripted_cluster import ScriptedCluster
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 
 SURVIVOR = 1
 ROUNDS_MAX = 300
@@ -58,7 +58,7 @@ class Story:
         self.run_round()
 
 
-@pytest.mark.parametrize("seed", range(10 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(10 * SWEEP))
 def test_members_that_the_survivor_missed_change_nothing(seed: int) -> None:
     story = Story(seed, (1, 3))
     cluster, chance = story.cluster, story.chance
@@ -95,7 +95,7 @@ def test_members_that_the_survivor_missed_change_nothing(seed: int) -> None:
         assert cluster.members[number].machine.commands == ["shared", "new", "last"]
 
 
-@pytest.mark.parametrize("seed", range(10 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(10 * SWEEP))
 def test_a_member_that_repeats_its_numbers_loses_no_write(seed: int) -> None:
     story = Story(seed, (3,))
     cluster, chance, members = story.cluster, story.chance, {1, 2, 3}
@@ -120,7 +120,7 @@ def test_a_member_that_repeats_its_numbers_loses_no_write(seed: int) -> None:
     assert cluster.members[1].machine.commands == cluster.members[2].machine.commands
 
 
-@pytest.mark.parametrize("seed", range(10 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(10 * SWEEP))
 def test_who_alone_has_what_a_majority_forgot_stops(seed: int) -> None:
     story = Story(seed, (3,))
     cluster, chance = story.cluster, story.chance
@@ -157,7 +157,7 @@ def test_a_leader_that_was_set_back_with_its_memory_stops_no_follower() -> None:
     assert "stops" not in cluster.run(f"propose {leader} other\nstabilize")
 
 
-@pytest.mark.parametrize("seed", range(10 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(10 * SWEEP))
 def test_a_founder_from_before_its_cluster_grew_stops(seed: int) -> None:
     story = Story(seed, (1,))
     cluster, chance, members = story.cluster, story.chance, {1}
@@ -174,7 +174,7 @@ def test_a_founder_from_before_its_cluster_grew_stops(seed: int) -> None:
     assert story.running()[leader].views.leader_id == leader
 
 
-@pytest.mark.parametrize("seed", range(10 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(10 * SWEEP))
 def test_a_voter_that_lacks_what_its_leader_remembers_stops(seed: int) -> None:
     story = Story(seed, (3, 5))
     cluster, chance = story.cluster, story.chance
@@ -189,7 +189,7 @@ def test_a_voter_that_lacks_what_its_leader_remembers_stops(seed: int) -> None:
     assert f"{follower} stops" in cluster.run(f"tick {leader}\nstabilize")
 
 
-@pytest.mark.parametrize("seed", range(10 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(10 * SWEEP))
 def test_a_learner_that_begins_again_catches_up(seed: int) -> None:
     story = Story(seed, (1, 3))
     cluster = story.cluster
@@ -204,7 +204,7 @@ def test_a_learner_that_begins_again_catches_up(seed: int) -> None:
     assert cluster.members[9].machine.commands == cluster.members[1].machine.commands
 
 
-@pytest.mark.parametrize("seed", range(10 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(10 * SWEEP))
 def test_a_member_whose_starts_are_counted_too_low_writes_again(seed: int) -> None:
     story = Story(seed, (3,))
     cluster, chance, members = story.cluster, story.chance, {1, 2, 3}

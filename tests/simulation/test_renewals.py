@@ -21,8 +21,9 @@ from kvclient.connections.places import Place
 from kvclient.methods.calls import Calls, take_steps
 from kvclient.methods.leases import renew_kept
 from raftkvctl.keys.leases import keep_renewing
+from tests.kit.sweeps import list_seeds
 
-SEEDS = range(300)
+SEEDS = list_seeds(300)
 RENEWALS = 30
 CONNECT_TRIPS = 3
 """TCP, TLS, and the greeting."""

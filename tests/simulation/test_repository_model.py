@@ -49,6 +49,8 @@ from tests.kit.memory_storage import FakeStore
 from tests.kit.sweeps import SWEEP
 from tests.simulation.test_verified_archives import save
 
+pytestmark = pytest.mark.long
+
 NAMES = ("etcd/staging", "etcd/scheduled", "etcd/daily", "etcd/changes", "etcd-2", "changes/etcd")
 VERBS = ("write",) * 5 + ("save", "save_and_prune") * 2
 VERBS += ("rotate", "rebuild", "replace_cluster", "lose", "fail_soon")
@@ -522,7 +524,6 @@ BUGS = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_model_finds_a_planted_bug(bug, monkeypatch):
     *place, finding = BUGS[bug]

@@ -11,6 +11,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
 
+import pytest
+
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import decode
@@ -18,9 +20,12 @@ from kvclient import LockLostError, put
 from kvclient.coordination.recipes import enter_queue, find_predecessor, write_guarded
 from kvclient.methods.calls import Question
 from tests.kit.one_member import OneMember
+from tests.kit.sweeps import list_seeds
+
+pytestmark = pytest.mark.long
 
 T = TypeVar("T")
-SEEDS = range(100)
+SEEDS = list_seeds(100)
 STEPS = 80
 PREFIX = b"room/"
 

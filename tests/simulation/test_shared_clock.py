@@ -29,12 +29,15 @@ from raftkv.server.process.steady_clock import (
     SteadyClock,
     ToldTime,
 )
+from tests.kit.sweeps import list_seeds
+
+pytestmark = pytest.mark.long
 
 STEP_MS = 100
 STORY_MS = 300_000
 BEGIN_MS = 1_700_000_000_000
 WRONG_MS = (0, 0, 3000, -3000, 3_600_000, -3_600_000, 86_400_000, -86_400_000)
-SEEDS = range(100)
+SEEDS = list_seeds(100)
 
 
 @dataclass

@@ -37,7 +37,7 @@ from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.hashes import KeyValueHash
 from tests.kit.one_member import OneMember, new_machine
 from tests.kit.slow_stream import SlowStream
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 
 SEEDS = 20 * SWEEP
 MUTANT_SEEDS = 60
@@ -332,7 +332,7 @@ class World:
 
 def test_a_standby_shows_what_was_true_and_ends_up_equal() -> None:
     copies = 0
-    for seed in range(SEEDS):
+    for seed in sorted({*range(SEEDS), *list_seeds(SEEDS)}):
         world = World(seed)
         world.run()
         copies += world.copies_count

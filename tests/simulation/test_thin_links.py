@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.raft.core import RaftCore
 from raftkv.replica.inputs import Propose, Unreachable
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 from tests.simulation.clusters.cluster import Cluster
 from tests.simulation.clusters.failover import Failovers
 from tests.simulation.clusters.machine import encode_put
@@ -36,7 +36,7 @@ def put_large_value(seed, *, at_leader, is_probed=False):
     return network.sent_bytes // LARGE_BYTES
 
 
-@pytest.mark.parametrize("seed", range(SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(SWEEP))
 def test_a_large_value_travels_once_and_disturbs_nobody(seed):
     assert put_large_value(seed, at_leader=True) == 2
     assert put_large_value(seed, at_leader=True, is_probed=True) == 2
@@ -50,7 +50,7 @@ def test_members_that_count_only_whole_messages_are_found(monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4 * SWEEP))
+@pytest.mark.parametrize("seed", list_seeds(4 * SWEEP))
 def test_all_faults_on_thin_links(seed):
     cluster = Cluster(World(seed))
     cluster.network = cluster.faults._network = ThinLinks(cluster, 100_000, 48)

@@ -22,7 +22,7 @@ from raftkv.bbolt.writer import write_database
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.source import database_bytes
 from raftkvctl.__main__ import run
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 
 SEEDS = 20 * SWEEP
 OWN_WAYS = (53, 83)
@@ -73,7 +73,7 @@ def save(path: Path, rows: list[Row], compacted: int) -> None:
     path.write_bytes(data + hashlib.sha256(data).digest())
 
 
-@pytest.mark.parametrize("seed", sorted({*range(SEEDS), *OWN_WAYS}))
+@pytest.mark.parametrize("seed", sorted({*list_seeds(SEEDS), *OWN_WAYS}))
 def test_verify_foretells_the_replay(
     seed: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -30,7 +30,7 @@ from raftkv.watch.hub import Delivery, Watcher, WatchHub
 from tests.kit.one_member import OneMember, Stream
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.slow_stream import SlowStream
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 
 SEEDS = 5 * SWEEP
 FAILED_ONCE = 30
@@ -312,11 +312,11 @@ class Crowds(World):
 
 def test_equal_watches_are_let_go_in_several_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(api_limits, "TOLD_TOGETHER", 2)
-    for seed in range(SEEDS):
+    for seed in list_seeds(SEEDS):
         Crowds(seed).run(STEPS // 5)
 
 
-@pytest.mark.parametrize("first", sorted({*range(0, SEEDS, 5), FAILED_ONCE}))
+@pytest.mark.parametrize("first", sorted({*list_seeds(SEEDS, 5), FAILED_ONCE}))
 def test_no_watch_misses_or_repeats_anything(first: int) -> None:
     for seed in range(first, first + 5):
         World(seed).run()

@@ -50,7 +50,7 @@ from tests.kit.entries import Entries, hash_of, whole_state_of
 from tests.kit.one_member import OneMember
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.stored_member import Entry, StoredMember, load_files
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 from tests.kit.ways_back import SPOOLS
 
 SEEDS = 10 * SWEEP
@@ -419,7 +419,7 @@ def run(seed: int, directory: Path) -> None:
     shutil.rmtree(directory)
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, 10))
+@pytest.mark.parametrize("first", list_seeds(SEEDS, 10))
 def test_each_way_leads_to_the_same_state(tmp_path: Path, first: int) -> None:
     for seed in range(first, first + 10):
         run(seed, tmp_path / str(seed))

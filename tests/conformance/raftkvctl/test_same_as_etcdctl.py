@@ -36,6 +36,8 @@ from tests.kit.servers import (
 )
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 needs_newest = pytest.mark.skipif(
     command_of("newest") is None,
     reason="the newest etcd is not built: ./run test-long builds it with Go",

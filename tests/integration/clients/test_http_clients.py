@@ -18,6 +18,8 @@ import pytest
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 SCRIPTS = Path(__file__).resolve().parents[2] / "clients/http"
 COMMANDS = {
     "python3": "python3 use_python.py",

@@ -27,7 +27,7 @@ TIMEOUT_S = 600.0
 
 
 NETWORK = os.environ.get("JUJU_NETWORK", "ipv4")
-"""What the machines have: ``JUJU_NETWORK=ipv6 ./run test tests/integration/etcd``."""
+"""What the machines have: ``JUJU_NETWORK=ipv6 ./run test-long tests/integration/etcd``."""
 
 
 class Model(jubilant.Juju):

@@ -9,12 +9,14 @@ import re
 import shlex
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import PurePosixPath
 
 from kvclient import Client, ClientTLS, KvClientError, RequestError
 from tests.integration.etcd.stories import CREDENTIALS, fetch_credentials, list_endpoints
+from tests.kit.sweeps import FIRST_SEED
 from tests.kit.waiting import wait_for
 
 LIST_FILES = r"""find /etc /opt /usr/local/bin /var/lib /var/log /home /var/lib/juju/storage/data/*/* \
@@ -41,6 +43,8 @@ FORGET_REPAIRS = """python3 -c "
 import json; file = '/var/lib/etcd-charm/memory.json'; state = json.load(open(file))
 json.dump(state | {'repairs': {}}, open(file, 'w'))" """
 """A week passes: the charm refuses a fourth repair within one."""
+SHARES = 20
+"""A sweep is split into this many tests. `FIRST_SEED` decides which faults come first."""
 
 
 @dataclass(frozen=True)
@@ -256,6 +260,28 @@ class Sweep:
             return all("healthy with 3" in one.workload_status.message for one in units)
 
         self.juju.wait(is_whole, successes=1)
+
+
+class SplitSweep(ExitStack):
+    """Runs the shares of a sweep on one deployment, and deploys again after a failure."""
+
+    def __init__(self, deploy):
+        super().__init__()
+        self._deploy, self._sweep, self._faults = deploy, None, []
+
+    def check(self, share):
+        if self._sweep is None:
+            self._sweep = self.enter_context(self._deploy())
+            self._faults = self._sweep.list_faults()
+        try:
+            assert self._faults, "FAULTS matches nothing"
+            for fault in self._faults[(FIRST_SEED + share) % SHARES :: SHARES]:
+                for restarts in (False, True):
+                    self._sweep.check(fault, restarts=restarts)
+        except Exception:
+            self._sweep = None
+            with self.pop_all():
+                raise
 
 
 def spoil(verb, kind, name, client):

@@ -8,7 +8,7 @@ from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import Keys, list_endpoints, wait_healthy
 from tests.integration.etcd.test_returning_storage import wait_free_storage
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 
 @pytest.mark.parametrize("engine", ["raftkv", "etcd"])

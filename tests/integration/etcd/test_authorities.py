@@ -23,7 +23,7 @@ from tests.integration.etcd.stories import (
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 WRITES = 5
 TLS = "/etc/etcd/tls"

@@ -6,7 +6,7 @@ from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.stories import Keys, list_endpoints, wait_healthy
 from tests.kit.disks import small_disk
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 KEYS = 200
 

@@ -22,7 +22,7 @@ from tests.integration.etcd.stories import (
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 PROVIDER = "s3-integrator"
 

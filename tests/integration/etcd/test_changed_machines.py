@@ -13,6 +13,7 @@ from tests.integration.etcd.stories import (
     list_advertised,
     list_endpoints,
 )
+from tests.kit.sweeps import weekly_after_first
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
@@ -55,7 +56,7 @@ def operator(tmp_path_factory):
         yield deployed
 
 
-@pytest.mark.parametrize("count", [3, 2, 1])
+@weekly_after_first("count", [3, 2, 1])
 def test_the_same_members_find_each_other(operator, count):
     members = {row["id"] for row in operator.list_members().values()}
     with moving(operator, operator.units[:count]):
@@ -64,6 +65,7 @@ def test_the_same_members_find_each_other(operator, count):
     assert " ago" not in operator.juju.status().apps["etcd"].app_status.message
 
 
+@pytest.mark.weekly
 @pytest.mark.parametrize("shift", ["+800d", "-800d"])
 def test_a_wrong_clock_is_named_and_the_unit_recovers(operator, shift):
     juju, restart = operator.juju, "systemctl restart --no-block $SERVICE"
@@ -76,6 +78,7 @@ def test_a_wrong_clock_is_named_and_the_unit_recovers(operator, shift):
     operator.wait_healthy()
 
 
+@pytest.mark.weekly
 def test_etcd_names_the_cause_and_a_remedy_that_keeps_every_write(tmp_path):
     with deploy("etcd", 3, tmp_path) as operator:
         cluster_id = operator.read_cluster_id()

@@ -26,6 +26,8 @@ from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 BUSY_S = 1.5
 """Members that share few processors with much else take longer than that at times."""
 

@@ -17,8 +17,11 @@ from tests.integration.etcd.conftest import ETCD
 from tests.integration.etcd.upgrade_story import deploy
 from tests.kit.bundles import COMPILED, unpack_engine
 from tests.kit.servers import ROOT
+from tests.kit.sweeps import SWEEP
 
-SEEDS = 100
+pytestmark = pytest.mark.long
+
+SEEDS = 12 * SWEEP
 DAEMON_TESTS = """
     access archive audit_log call_endings certificates damage deadlines failover faults
     formats histories leases locks lost_disks restore space standby
@@ -57,9 +60,9 @@ def test_version_names_the_build(engine):
 
 @pytest.mark.parametrize("suite", SUITES)
 def test_suite_passes(engine, suite, tmp_path):
-    long = "1" if suite in LONG_SUITES else ""
-    environment = {**os.environ, "ENGINE_SOURCES": str(engine), "RAFTKV_LONG": long}
-    options = ["-q", "-n2", "--dist=loadgroup", f"--basetemp={tmp_path}"]
+    tier = "long" if suite in LONG_SUITES else "default"
+    environment = {**os.environ, "ENGINE_SOURCES": str(engine)}
+    options = ["-q", f"--tier={tier}", "-n2", "--dist=loadgroup", f"--basetemp={tmp_path}"]
     command = [sys.executable, "-m", "pytest", *options, *SUITES[suite]]
     assert subprocess.call(command, cwd=ROOT, env=environment) == 0
 
@@ -76,6 +79,7 @@ def test_simulations_have_the_same_traces_as_with_the_default_build(engine):
     assert traces == simulate(ROOT / "src")
 
 
+@pytest.mark.weekly
 @pytest.mark.integration
 def test_charm_rolls_it_out_and_back(engine, tmp_path):
     with deploy(ETCD, 3, tmp_path) as story:

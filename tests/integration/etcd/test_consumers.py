@@ -17,7 +17,7 @@ from tests.integration.etcd.stories import Keys, list_endpoints, wait_healthy
 from tests.integration.etcd.test_authorities import read_bags, read_issuer
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 HOME = "/var/lib/etcd-consumer"
 

@@ -7,7 +7,7 @@ from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import WRITE_INTERVAL_S, Keys, leader_of, wait_healthy
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 
 def wait_for_message(juju, *texts):

@@ -26,7 +26,7 @@ from tests.integration.etcd.stories import (
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +43,7 @@ def writer(juju, tmp_path_factory):
     writer.stop()
 
 
+@pytest.mark.long
 def test_it_is_etcd_and_says_its_version(juju, writer):
     status = juju.status()
     assert status.apps["etcd"].version.startswith("3.")
@@ -52,6 +53,7 @@ def test_it_is_etcd_and_says_its_version(juju, writer):
     assert done.stdout.strip().endswith("/bin/etcd")
 
 
+@pytest.mark.long
 def test_it_grows_to_three_under_writes(juju, writer):
     juju.add_unit("etcd", num_units=2)
     wait_healthy(juju, 3)
@@ -146,6 +148,7 @@ def test_programs_that_do_not_fit_block_with_the_remedy_and_nothing_stops(juju, 
         assert writes.lost([endpoint], tls) == []
 
 
+@pytest.mark.long
 def test_a_snapshot_holds_both_stores_and_a_restore_says_what_it_cannot_do(juju, writer, tmp_path):
     writes, _ = writer
     writes.stop()

@@ -20,7 +20,7 @@ from tests.integration.etcd.stories import (
 from tests.kit.releases import unpack_release
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 UPGRADE = ROOT / "dist/etcd-upgrade.charm"
 FIRST_RELEASE = "2601019"

@@ -14,7 +14,7 @@ from tests.integration.etcd.stories import Keys, leader_of, wait_healthy
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 PASSWORD = "secret-of-before"
 

@@ -25,7 +25,7 @@ from tests.integration.etcd.stories import Curl, is_healthy, leader_of, message_
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 WRITE_INTERVAL_S = 0.05
 """Often enough to see every pause, and the machine is left to the hooks."""

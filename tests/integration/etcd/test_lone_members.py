@@ -9,7 +9,7 @@ from tests.integration.etcd.conftest import ETCD
 from tests.integration.etcd.stories import Keys, leader_of, wait_healthy
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 
 def wait_for_departure(juju: jubilant.Juju, unit: str) -> None:
@@ -22,6 +22,7 @@ def wait_for_departure(juju: jubilant.Juju, unit: str) -> None:
     juju.wait(is_over, successes=1)
 
 
+@pytest.mark.long
 def test_a_lone_member_speaks_plain_http_and_tls_again(juju, tmp_path):
     juju.deploy(ETCD, "etcd", storage={"data": "1G"})
     wait_healthy(juju, 1)

@@ -1,6 +1,6 @@
 """A cluster on machines with addresses of IPv6, alone or beside those of IPv4, or in several spaces.
 
-``JUJU_NETWORK=ipv6 ./run test tests/integration/etcd/test_life.py`` tells the whole life there.
+``JUJU_NETWORK=ipv6 ./run test-long tests/integration/etcd/test_life.py`` tells the whole life there.
 """
 
 from urllib.parse import urlsplit
@@ -18,7 +18,7 @@ from tests.integration.etcd.stories import (
 )
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 
 @pytest.mark.parametrize("network", ["ipv6", "dual"])

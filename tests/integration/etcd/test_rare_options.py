@@ -7,7 +7,7 @@ from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import Keys, wait_healthy
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 OPTIONS = {
     "early-compaction": False,

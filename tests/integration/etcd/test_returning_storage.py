@@ -35,6 +35,7 @@ def test_a_cluster_goes_on_from_the_storage_of_its_last_unit(juju, tmp_path):
     assert curl.get(curl.addresses()[0], "greeting") == "hello"
 
 
+@pytest.mark.weekly
 def test_a_removed_members_storage_joins_a_living_cluster(juju, tmp_path):
     juju.add_unit("etcd", num_units=1)
     wait_healthy(juju, 2)
@@ -51,6 +52,7 @@ def test_a_removed_members_storage_joins_a_living_cluster(juju, tmp_path):
     assert aside.stdout
 
 
+@pytest.mark.weekly
 def test_a_second_unit_on_a_machine_harms_nobody(juju):
     machine = next(iter(juju.status().apps["etcd"].units.values())).machine
     juju.deploy(ETCD, "other", to=machine)

@@ -13,7 +13,7 @@ from tests.kit.waiting import wait_for
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 
-@pytest.fixture(scope="module", params=["raftkv", "etcd"])
+@pytest.fixture(scope="module", params=["raftkv", pytest.param("etcd", marks=pytest.mark.weekly)])
 def operator(request, tmp_path_factory):
     with deploy(request.param, 1, tmp_path_factory.mktemp("credentials")) as deployed:
         yield deployed

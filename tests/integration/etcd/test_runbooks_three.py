@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration.etcd.by_hand import CONFIG, DATA, deploy
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 
 @pytest.fixture(scope="module", params=["raftkv", "etcd"])

@@ -21,7 +21,7 @@ from tests.integration.etcd.sweep import Sweep
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 DATA = "/var/lib/etcd-charm/data"
 SERVICES = {"raftkv": "raftkvd", "etcd": "etcd-member"}
@@ -69,7 +69,7 @@ class Cluster:
         assert self.juju.run(unit, "check-consistency").results["consistent"] == "true"
 
 
-@pytest.fixture(scope="module", params=["raftkv", "etcd"])
+@pytest.fixture(scope="module", params=["raftkv", pytest.param("etcd", marks=pytest.mark.weekly)])
 def cluster(request, tmp_path_factory):
     engine = request.param
     names = ("etcd", "etcdctl") if engine == "etcd" else ()
@@ -94,6 +94,7 @@ def writer(cluster):
         assert writer.lost([endpoint], keys.tls) == []
 
 
+@pytest.mark.long
 def test_a_changed_value_is_repaired(cluster, writer):
     cluster.keys.put("watched", VALUE)
     former = cluster.read_member("etcd/1")

@@ -1,13 +1,16 @@
 """The whole sweep on a lone unit that has a bucket, a monitoring agent and a related application."""
 
+from contextlib import contextmanager
+
 import jubilant
 import pytest
 
 from tests.integration.etcd.applications import pack_agent
-from tests.integration.etcd.conftest import BUCKET, ETCD, TENANT
+from tests.integration.etcd.conftest import BUCKET, ETCD, TENANT, open_model
 from tests.integration.etcd.stories import wait_healthy
-from tests.integration.etcd.sweep import Sweep
+from tests.integration.etcd.sweep import SHARES, SplitSweep, Sweep
 from tests.kit.bucket_server import find_own_address, serve_bucket
+from tests.kit.sweeps import weekly_after_first
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -37,16 +40,26 @@ def relate_all(juju, bucket, folder):
     juju.wait(is_served)
 
 
-def test_a_lone_unit_survives_the_loss_of_each_thing(juju, tmp_path):
-    juju.deploy(ETCD, "etcd")
-    address = wait_healthy(juju, 1).apps["etcd"].units["etcd/0"].public_address
-    with serve_bucket(find_own_address(address), tmp_path) as bucket:
-        relate_all(juju, bucket, tmp_path)
-        sweep = Sweep(juju, "etcd/0", tmp_path)
-        assert {"/var/lib/etcd-charm/local/cluster-token", "/etc/etcd/tls/peer.key"} < set(
-            sweep.paths
-        )
-        assert "etcd-archive.service" in sweep.units
-        for fault in sweep.list_faults():
-            for restarts in (False, True):
-                sweep.check(fault, restarts=restarts)
+@contextmanager
+def deploy(folder):
+    with open_model() as juju:
+        juju.deploy(ETCD, "etcd")
+        address = wait_healthy(juju, 1).apps["etcd"].units["etcd/0"].public_address
+        with serve_bucket(find_own_address(address), folder) as bucket:
+            relate_all(juju, bucket, folder)
+            sweep = Sweep(juju, "etcd/0", folder)
+            assert "/var/lib/etcd-charm/local/cluster-token" in sweep.paths
+            assert "/etc/etcd/tls/peer.key" in sweep.paths
+            assert "etcd-archive.service" in sweep.units
+            yield sweep
+
+
+@pytest.fixture(scope="module")
+def sweep(tmp_path_factory):
+    with SplitSweep(lambda: deploy(tmp_path_factory.mktemp("sweep"))) as split:
+        yield split
+
+
+@weekly_after_first("share", range(SHARES))
+def test_a_lone_unit_survives_the_loss_of_each_thing(sweep, share):
+    sweep.check(share)

@@ -3,8 +3,8 @@
 The tests are one story on one model. A client writes throughout, and no acknowledged write may be lost.
 From the refresh on, members have a worker process, as they do on more than two cores.
 
-Each unit's news runs a hook on every other unit. To save time, the default suite runs the steps with relations
-last, on the one unit that is left. The long part `charm-life` keeps this file's order.
+Each unit's news runs a hook on every other unit. To save time, the steps with relations come last, on the
+one unit that is left. The manual's pages and `test_consumers` relate three units.
 """
 
 import json
@@ -29,6 +29,7 @@ from tests.integration.etcd.stories import (
 from tests.integration.etcd.sweep import Sweep
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.releases import LAST_RELEASE, pack_release
+from tests.kit.sweeps import FIRST_SEED
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
@@ -121,114 +122,13 @@ def test_the_data_is_on_the_attached_storage_and_keys_are_private(juju, keys):
     assert "PRIVATE KEY" not in juju.cli("show-unit", "etcd/1")
 
 
-@pytest.mark.last_by_default
-def test_every_endpoint_is_related(juju, size, bucket, tmp_path):
-    juju.deploy(pack_agent(tmp_path), "agent")
-    machine = None
-    for name, charm in NEIGHBOURS.items():
-        resources = {"raftkv": str(BUNDLE)} if charm == CONSUMER else None
-        juju.deploy(charm, name, resources=resources, to=machine)
-        machine = juju.status().apps[name].units[f"{name}/0"].machine
-    secret = juju.add_secret(
-        "s3", {"access-key": bucket.access_key, "secret-key": bucket.secret_key}
-    )
-    juju.grant_secret(secret, "s3-integrator")
-    place = {"endpoint": bucket.url, "bucket": "backups", "s3-uri-style": "path"}
-    juju.config("s3-integrator", {**place, "credentials": secret})
-    for ours, theirs in {
-        "certificates": "easyrsa:client",
-        "db": "app:store",
-        "proxy": "app:proxy",
-        "etcd-client": "tenant:etcd",
-        "s3-parameters": "s3-integrator",
-        "cos-agent": "agent",
-    }.items():
-        juju.integrate(f"etcd:{ours}", theirs)
-
-    def is_served(status):
-        tenant = status.apps["tenant"].units["tenant/0"].workload_status.message
-        is_ready = jubilant.all_active(status, "app") and f"{size} endpoint(s)" in tenant
-        return is_ready and is_healthy(status, size) and jubilant.all_agents_idle(status)
-
-    juju.wait(is_served, error=jubilant.any_error)
-
-
-@pytest.mark.last_by_default
-def test_the_tls_provider_signs_the_servers(juju, keys, tmp_path_factory):
-    def is_signed(status):
-        look = "openssl x509 -noout -issuer -in /etc/etcd/tls/server.crt"
-        units = status.apps["etcd"].units
-        return all("easyrsa" in juju.exec(look, unit=unit).stdout for unit in units)
-
-    juju.wait(is_signed, error=jubilant.any_error, successes=1)
-    keys.tls = Keys(juju, tmp_path_factory.mktemp("credentials")).tls  # with the provider's CA
-    assert keys.put("signed", "yes")
-
-
-@pytest.mark.last_by_default
-def test_related_applications_use_the_cluster(juju, keys, tmp_path):
-    wait_for(lambda: keys.get("consumers/app/0") is not None, 60, "the application writes")
-
-    def is_proxied():
-        try:
-            return "node" in proxied(juju, "-XPUT", "-d", "value=db-1", unit="app/0")
-        except jubilant.TaskError:
-            return False
-
-    wait_for(is_proxied, 60, "the proxy serves")
-    tls = fetch_files(juju, "tenant/0", TENANT_HOME, tmp_path)
-    with Client(keys.endpoints, tls=tls, timeout_s=20) as client:
-        assert client.get("/tenant/tenant/0") == b"1"
-        with pytest.raises(RequestError, match="permission denied"):
-            client.get("consumers/app/0")
-
-
-@pytest.mark.last_by_default
-def test_the_monitoring_agent_finds_the_metrics(juju, keys):
-    unit = min(juju.status().apps["etcd"].units)
-    (agent,) = juju.status().apps["etcd"].units[unit].subordinates
-    (relation,) = json.loads(juju.cli("show-unit", agent, "--format", "json"))[agent][
-        "relation-info"
-    ]
-    entry = relation["related-units"][unit]
-    jobs = json.loads(entry["data"]["config"])["metrics_scrape_jobs"]
-    targets = [job["static_configs"][0]["targets"][0] for job in jobs]
-    pages = [juju.exec(f"curl -sS http://{target}/metrics", unit=unit) for target in targets]
-    assert "\netcd_server_has_leader 1\n" in pages[0].stdout
-    assert "\netcd_charm_certificate_expiry_timestamp_seconds " in pages[1].stdout
-
-
-@pytest.mark.last_by_default
-def test_a_removed_relation_revokes_its_access(juju, size):
-    juju.remove_application("app", "tenant", "agent")
-    juju.wait(lambda status: not {"app", "tenant", "agent"} & set(status.apps), successes=1)
-    leader = leader_of(wait_settled(juju, size))
-    lines = juju.run(leader, "list-certificates").results["output"].splitlines()
-    assert {line.split()[-1] for line in lines if line.startswith("db-app-")} == {"revoked"}
-
-
-@pytest.mark.last_by_default
-def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys, size):
-    leader = leader_of(juju.status())
-    assert "id" in juju.run(leader, "snapshot").results["snapshot"]
-    good = keys.put("kept", "after the snapshot")
-    mistake = keys.put("kept", "by mistake")
-    juju.wait(lambda _: reaches(juju, leader, mistake), successes=1)
-    state = juju.run(leader, "restore", {"revision": good}).results["restore"]["state"]
-    assert state == ("restored" if size == 1 else "started")
-    wait_settled(juju, size)
-    assert keys.get("kept") == "after the snapshot"
-    assert keys.put("restored", "yes") > mistake, "revisions never go back"
-    juju.remove_relation("etcd:s3-parameters", "s3-integrator")
-
-
 def test_a_sample_of_the_sweep_heals_beside_a_paused_unit(juju, keys, tmp_path):
     status = wait_settled(juju, 3)
     unit = leader_of(status)
     sweep = Sweep(juju, unit, tmp_path, paused=max(set(status.apps["etcd"].units) - {unit}))
     faults = {one.name: one for one in sweep.list_faults() if not one.may_lose_data}
     named = [f"empty {sweep.data.parent}/cluster-token", "disable auth", f"disown {sweep.data}"]
-    for name in named + random.Random(0).sample(sorted(faults), 2):
+    for name in named + random.Random(FIRST_SEED).sample(sorted(faults), 2):
         sweep.check(faults[name], restarts=name.startswith("disown"))
     sweep.resume()
 
@@ -264,3 +164,98 @@ def test_the_only_unit_is_replaced_after_its_agent_has_restarted(juju, keys, wri
     juju.wait(lambda status: former not in status.apps["etcd"].units and is_healthy(status, 1))
     keys.endpoints = list_endpoints(juju.status())
     assert keys.get("last") == "kept"
+
+
+def test_every_endpoint_is_related(juju, size, bucket, tmp_path):
+    juju.deploy(pack_agent(tmp_path), "agent")
+    machine = None
+    for name, charm in NEIGHBOURS.items():
+        resources = {"raftkv": str(BUNDLE)} if charm == CONSUMER else None
+        juju.deploy(charm, name, resources=resources, to=machine)
+        machine = juju.status().apps[name].units[f"{name}/0"].machine
+    secret = juju.add_secret(
+        "s3", {"access-key": bucket.access_key, "secret-key": bucket.secret_key}
+    )
+    juju.grant_secret(secret, "s3-integrator")
+    place = {"endpoint": bucket.url, "bucket": "backups", "s3-uri-style": "path"}
+    juju.config("s3-integrator", {**place, "credentials": secret})
+    for ours, theirs in {
+        "certificates": "easyrsa:client",
+        "db": "app:store",
+        "proxy": "app:proxy",
+        "etcd-client": "tenant:etcd",
+        "s3-parameters": "s3-integrator",
+        "cos-agent": "agent",
+    }.items():
+        juju.integrate(f"etcd:{ours}", theirs)
+
+    def is_served(status):
+        tenant = status.apps["tenant"].units["tenant/0"].workload_status.message
+        is_ready = jubilant.all_active(status, "app") and f"{size} endpoint(s)" in tenant
+        return is_ready and is_healthy(status, size) and jubilant.all_agents_idle(status)
+
+    juju.wait(is_served, error=jubilant.any_error)
+
+
+def test_the_tls_provider_signs_the_servers(juju, keys, tmp_path_factory):
+    def is_signed(status):
+        look = "openssl x509 -noout -issuer -in /etc/etcd/tls/server.crt"
+        units = status.apps["etcd"].units
+        return all("easyrsa" in juju.exec(look, unit=unit).stdout for unit in units)
+
+    juju.wait(is_signed, error=jubilant.any_error, successes=1)
+    keys.tls = Keys(juju, tmp_path_factory.mktemp("credentials")).tls  # with the provider's CA
+    assert keys.put("signed", "yes")
+
+
+def test_related_applications_use_the_cluster(juju, keys, tmp_path):
+    wait_for(lambda: keys.get("consumers/app/0") is not None, 60, "the application writes")
+
+    def is_proxied():
+        try:
+            return "node" in proxied(juju, "-XPUT", "-d", "value=db-1", unit="app/0")
+        except jubilant.TaskError:
+            return False
+
+    wait_for(is_proxied, 60, "the proxy serves")
+    tls = fetch_files(juju, "tenant/0", TENANT_HOME, tmp_path)
+    with Client(keys.endpoints, tls=tls, timeout_s=20) as client:
+        assert client.get("/tenant/tenant/0") == b"1"
+        with pytest.raises(RequestError, match="permission denied"):
+            client.get("consumers/app/0")
+
+
+def test_the_monitoring_agent_finds_the_metrics(juju, keys):
+    unit = min(juju.status().apps["etcd"].units)
+    (agent,) = juju.status().apps["etcd"].units[unit].subordinates
+    (relation,) = json.loads(juju.cli("show-unit", agent, "--format", "json"))[agent][
+        "relation-info"
+    ]
+    entry = relation["related-units"][unit]
+    jobs = json.loads(entry["data"]["config"])["metrics_scrape_jobs"]
+    targets = [job["static_configs"][0]["targets"][0] for job in jobs]
+    pages = [juju.exec(f"curl -sS http://{target}/metrics", unit=unit) for target in targets]
+    assert "\netcd_server_has_leader 1\n" in pages[0].stdout
+    assert "\netcd_charm_certificate_expiry_timestamp_seconds " in pages[1].stdout
+
+
+def test_a_removed_relation_revokes_its_access(juju, size):
+    juju.remove_application("app", "tenant", "agent")
+    juju.wait(lambda status: not {"app", "tenant", "agent"} & set(status.apps), successes=1)
+    leader = leader_of(wait_settled(juju, size))
+    lines = juju.run(leader, "list-certificates").results["output"].splitlines()
+    assert {line.split()[-1] for line in lines if line.startswith("db-app-")} == {"revoked"}
+
+
+def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys, size):
+    leader = leader_of(juju.status())
+    assert "id" in juju.run(leader, "snapshot").results["snapshot"]
+    good = keys.put("kept", "after the snapshot")
+    mistake = keys.put("kept", "by mistake")
+    juju.wait(lambda _: reaches(juju, leader, mistake), successes=1)
+    state = juju.run(leader, "restore", {"revision": good}).results["restore"]["state"]
+    assert state == ("restored" if size == 1 else "started")
+    wait_settled(juju, size)
+    assert keys.get("kept") == "after the snapshot"
+    assert keys.put("restored", "yes") > mistake, "revisions never go back"
+    juju.remove_relation("etcd:s3-parameters", "s3-integrator")

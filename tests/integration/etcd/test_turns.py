@@ -8,7 +8,7 @@ from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import wait_healthy
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 APPLICATIONS = ("one", "two")
 RESTARTS = "/var/lib/etcd-tenant/restarts"

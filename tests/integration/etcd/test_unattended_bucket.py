@@ -20,7 +20,7 @@ from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.pages import ROOT, Page, Shell, wait_next_second
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly, pytest.mark.story]
 
 KEY = "a phrase that nobody guesses"
 
@@ -139,6 +139,7 @@ def test_a_drill_fits_a_small_disk_and_notices_lost_changes(tmp_path):
         assert juju.run("etcd/0", "restore-drill").results["result"] == "passed"
 
 
+@pytest.mark.long
 def test_a_new_application_gets_the_last_write_after_an_undone_restore(tmp_path):
     def save(value):
         Keys(juju, tmp_path).put("colour", value)

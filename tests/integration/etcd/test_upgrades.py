@@ -21,7 +21,7 @@ from tests.integration.etcd.upgrade_story import deploy
 from tests.kit.releases import LAST_RELEASE, LAST_VERSION, pack_release
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 
 def make_bundle(folder: Path, defect: str) -> Path:
@@ -68,6 +68,7 @@ def test_three_units_outlive_broken_engines_and_reboots(tmp_path):
             story.check()
 
 
+@pytest.mark.long
 def test_one_unit_rolls_back_and_notices_internal_errors(tmp_path):
     with deploy(make_charm(tmp_path, "sound"), 1, tmp_path) as story:
         juju, sound = story.juju, f"{VERSION}+sound"

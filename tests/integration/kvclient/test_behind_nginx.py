@@ -21,7 +21,7 @@ from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin")
-pytestmark = pytest.mark.skipif(NGINX is None, reason="nginx is not here")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(NGINX is None, reason="nginx is not here")]
 CONFIGURATION = """
 user nobody {group};
 pid {directory}/pid;

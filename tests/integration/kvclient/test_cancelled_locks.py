@@ -13,6 +13,8 @@ from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease, Lock
 from tests.kit.servers import Cluster
 from tests.kit.waiting import assert_within, wait_for
 
+pytestmark = pytest.mark.long
+
 TTL_S = 60
 """Longer than any test waits."""
 

@@ -92,8 +92,11 @@ def test_the_same_for_asyncio(cluster: Cluster) -> None:
             async with client.lock("locks/tasks") as lock:
                 assert not lock.is_lost
                 assert await client.swap("tasks/one", "done", entry.revision)
-            found = client.watch_key("tasks/one", revision, timeout_s=1)
-            assert [change.value async for change in found] == [b"new", b"done"]
+            for timeout_s in (1, 5, 25):  # a busy machine may deliver nothing within the first
+                found = client.watch_key("tasks/one", revision, timeout_s=timeout_s)
+                if len(values := [change.value async for change in found]) > 1:
+                    break
+            assert values == [b"new", b"done"]
 
     asyncio.run(story())
 

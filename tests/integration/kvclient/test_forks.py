@@ -29,6 +29,8 @@ from tests.kit.authority import Authority
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

@@ -32,6 +32,8 @@ from kvclient.connections.failover import ROUND_PAUSE_S
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 WAITER = """
 import signal, sys, time
 from kvclient import Client, Election, Lock

@@ -24,7 +24,7 @@ link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 link.sendto(sys.argv[2].encode(), (sys.argv[1], 900))
 """
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ import pytest
 
 from tests.integration.localjuju.conftest import JUJU, pack
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 
 def pack_with_ops(name: str, folder: Path) -> Path:

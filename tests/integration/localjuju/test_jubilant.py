@@ -14,7 +14,7 @@ import pytest
 
 from tests.integration.localjuju.conftest import FOREIGN_JUJU, JUJU, pack
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 PATIENCE_S = 900 if FOREIGN_JUJU else 60
 POOL = "rootfs,64M"

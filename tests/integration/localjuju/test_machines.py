@@ -19,7 +19,7 @@ from localjuju.paths import state_tag
 from tests.integration.localjuju.conftest import JUJU, pack
 from tests.kit.waiting import wait_for
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 MACHINES = 5
 HOOKS = "/var/lib/juju/agents/unit-barge-{}/events"
@@ -116,7 +116,7 @@ def test_a_reboot_out_of_a_hook(canal: jubilant.Juju, flag: str) -> None:
     canal.wait(jubilant.all_agents_idle, delay=0.1)
 
 
-@pytest.mark.long
+@pytest.mark.weekly
 def test_a_service_that_hangs_at_boot_keeps_nobody_from_working(canal: jubilant.Juju) -> None:
     """A minute is waited for it."""
     unit = "[Service]\\nType=oneshot\\nTimeoutStartSec=infinity\\nExecStart=/bin/sleep infinity"
@@ -353,7 +353,7 @@ def seconds_for_machines(name: str) -> float:
     return took
 
 
-@pytest.mark.long
+@pytest.mark.weekly
 def test_machines_on_a_tree_of_debootstrap(
     charm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

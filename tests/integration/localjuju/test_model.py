@@ -14,7 +14,7 @@ import pytest
 
 from localjuju.paths import state_tag
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 
 def events(juju: jubilant.Juju, unit: str) -> list[str]:

@@ -18,7 +18,7 @@ import pytest
 from localjuju.machines.cgroups import hierarchies
 from localjuju.machines.nspawn import missing_prerequisites
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 REPOSITORY = Path(__file__).parents[3]
 ROOM = Path(__file__).parent.relative_to(REPOSITORY)
@@ -82,7 +82,7 @@ def test_the_suite_within_a_container(folder: Path, versions: str, mounted: str)
     command = [
         "unshare", "--mount", "--propagation", "private", "sh", "-c", OUTER, "sh",
         str(folder), str(REPOSITORY), "sh", "-c", INNER, "sh", str(REPOSITORY),
-        sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not long", *SUITE,
+        sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--tier=long", *SUITE,
     ]  # fmt: skip
     environment = {
         "PATH": f"{Path(sys.executable).parent}:/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin",

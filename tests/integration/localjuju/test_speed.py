@@ -16,7 +16,7 @@ import pytest
 from tests.integration.localjuju.conftest import JUJU, pack
 from tests.integration.localjuju.test_machines import seconds_for_machines
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 UNITS = 5
 STATUS_SECONDS = 0.1

@@ -25,6 +25,8 @@ from kvbackup.storage.s3 import PART_BYTES
 from tests.kit.bucket_server import PROGRAMS, BucketServer, serve_bucket
 from tests.unit.kvbackup.test_s3 import get_file, open_s3, put_file
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[3]
 KEY = "a key of 16 or more"
 INTERRUPTED = """

@@ -43,7 +43,7 @@ from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
 from tests.kit.memory_storage import FakeStore
 from tests.kit.streamed_segments import stream_into
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds, long_after_first
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 
 SEEDS = 8 * SWEEP
@@ -371,7 +371,7 @@ def _derive_keys_quickly(monkeypatch):
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@long_after_first("seed", list_seeds(SEEDS))
 def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path):
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
@@ -393,7 +393,7 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     story.check_copy()
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@long_after_first("seed", list_seeds(SEEDS))
 def test_two_histories_that_arrive_in_any_order_are_never_mixed(seed, tmp_path):
     story = Story(seed, tmp_path / "machines")
     story.write()
@@ -415,7 +415,7 @@ def test_two_histories_that_arrive_in_any_order_are_never_mixed(seed, tmp_path):
             assert restored in [rows[: last - 1] for rows in histories]
 
 
-@pytest.mark.parametrize("seed", range(SEEDS // 4))
+@long_after_first("seed", list_seeds(SEEDS // 4))
 def test_what_has_waited_for_the_bucket_is_joined_in_parts(seed, tmp_path, monkeypatch):
     story = Story(seed, tmp_path)
     size_max = story.rng.randrange(300, 2000)
@@ -433,7 +433,7 @@ def test_what_has_waited_for_the_bucket_is_joined_in_parts(seed, tmp_path, monke
     assert story.restore_to(Point(0, len(story.rows) + 1)) == story.rows
 
 
-@pytest.mark.parametrize("seed", range(SEEDS // 2))
+@long_after_first("seed", list_seeds(SEEDS // 2))
 def test_a_time_that_the_clock_had_twice_is_refused_as_by_raftkvctl(seed, tmp_path):
     """That has the whole folder, whereas the charm fetches only up to the time."""
     story, whole = Story(seed, tmp_path / "machines"), tmp_path / "whole"
@@ -453,7 +453,7 @@ def test_a_time_that_the_clock_had_twice_is_refused_as_by_raftkvctl(seed, tmp_pa
         assert story.restore_to(Point(second)) == meant
 
 
-@pytest.mark.parametrize("seed", range(SEEDS // 4))
+@long_after_first("seed", list_seeds(SEEDS // 4))
 def test_a_leader_that_was_cut_off_hides_no_times_of_the_next_one(seed, tmp_path):
     """When it is back it archives all that it has missed, late and in larger segments."""
     story = Story(seed, tmp_path / "machines")

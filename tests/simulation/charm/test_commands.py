@@ -1,6 +1,6 @@
 """Two commands in a row, at any moment, on one to five units: no acknowledged write is lost.
 
-Replay one story with CHARM_SEED=n.
+Replay one story with FIRST_SEED=n.
 """
 
 import itertools
@@ -13,7 +13,7 @@ from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members.leaving import Farewell, LeaveDecision, decide_leave
 from etcd_charm.cluster.members.restore import GATHER_S
-from tests.kit.sweeps import CHARM_SEED, SWEEP
+from tests.kit.sweeps import FIRST_SEED, SWEEP, long_after_first
 from tests.simulation.charm.machines import Rules
 from tests.simulation.charm.operator import COMMANDS, Operator
 from tests.simulation.charm.test_convergence import explain, is_converged, settle
@@ -82,9 +82,9 @@ def find_fault(world: World, operator: Operator) -> str:
     return f"{len(lost)} acknowledged writes are lost" if lost else ""
 
 
-@pytest.mark.parametrize("batch", range(-(-STORIES // BATCH)))
+@long_after_first("batch", range(-(-STORIES // BATCH)))
 def test_two_commands_in_a_row_lose_nothing(batch: int) -> None:
-    for seed in range(CHARM_SEED + batch * BATCH, CHARM_SEED + min(STORIES, (batch + 1) * BATCH)):
+    for seed in range(FIRST_SEED + batch * BATCH, FIRST_SEED + min(STORIES, (batch + 1) * BATCH)):
         world, operator = tell_pair(seed)
         fault = find_fault(world, operator)
         assert not fault, f"{fault}\n{explain(seed, world)}"
@@ -230,7 +230,7 @@ def leave_before_the_record(facts: Facts) -> LeaveDecision:
     )
 
 
-@pytest.mark.parametrize(
+@long_after_first(
     ("mutant", "commands"),
     [
         (forget_living_units, ("add-unit", "remove-unit leader")),

@@ -1,7 +1,7 @@
 """The charm's units agree, whatever the order of their hooks, without update-status.
 
 A seed is one story: units come, go, die, lose data, lose leadership; hooks fail at any point. Then
-the world calms down, and everything must settle. Replay one with CHARM_SEED=n.
+the world calms down, and everything must settle. Replay one with FIRST_SEED=n.
 """
 
 import pytest
@@ -10,7 +10,7 @@ from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.members.guard import is_alone
 from etcd_charm.cluster.status import describe
-from tests.kit.sweeps import CHARM_SEED, SWEEP
+from tests.kit.sweeps import FIRST_SEED, SWEEP, long_after_first
 from tests.simulation.charm.actors import Unit
 from tests.simulation.charm.world import World
 
@@ -157,16 +157,16 @@ def is_lost(world: World) -> bool:
     return not world.clusters[-1].has_quorum()
 
 
-@pytest.mark.parametrize("batch", range(-(-SEEDS // BATCH)))
+@long_after_first("batch", range(-(-SEEDS // BATCH)))
 def test_units_converge_without_update_status(batch: int) -> None:
     last = min(SEEDS, (batch + 1) * BATCH)
-    for seed in range(CHARM_SEED + batch * BATCH, CHARM_SEED + last):
+    for seed in range(FIRST_SEED + batch * BATCH, FIRST_SEED + last):
         world = tell_story(seed)
         assert is_converged(world) or is_lost(world), explain(seed, world)
         assert is_lost(world) or not world.list_lost(), explain(seed, world)
 
 
-@pytest.mark.parametrize("seed", range(60))
+@long_after_first("seed", range(60))
 def test_a_lost_quorum_is_rebuilt_from_the_freshest_survivor(seed: int) -> None:
     world = World(seed, leader_hears_itself=seed % 2 == 0)
     world.faults = False

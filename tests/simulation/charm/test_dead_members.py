@@ -7,6 +7,8 @@ from tests.simulation.charm.stories import judge, step_until
 from tests.simulation.charm.test_repairs import list_copies
 from tests.simulation.charm.test_upgrades import deploy
 
+pytestmark = pytest.mark.long
+
 __all__ = ["deploy"]
 OPTION = "remove-dead-members-after"
 
@@ -47,7 +49,6 @@ def test_four_units_survive_two_deaths_and_take_both_back(deploy):
     judge(model)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("reason", ["the option is off", "paused", "still in touch with Raft"])
 def test_a_silent_member_is_spared(deploy, monkeypatch, reason):
     model = deploy(4)
@@ -62,7 +63,6 @@ def test_a_silent_member_is_spared(deploy, monkeypatch, reason):
     assert len(model.clusters[-1].members) == 4
 
 
-@pytest.mark.long
 def test_a_dead_unit_does_not_keep_the_turn(deploy):
     model = deploy(4)
     model.configure(OPTION, "1m")

@@ -8,7 +8,7 @@ from etcd_charm.cluster import plan
 from etcd_charm.cluster.damage import Cause, Damage
 from etcd_charm.cluster.members import guard
 from etcd_charm.cluster.steps import BeginRepair, RemoveMember, RestartMember, SetDataAside
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds, long_after_first
 from tests.simulation.charm.test_convergence import explain, is_converged, settle
 from tests.simulation.charm.world import World
 
@@ -64,9 +64,9 @@ def propose_harm(world, monkeypatch):
         run_hooks(world)
 
 
-@pytest.mark.parametrize("trouble", [lose_token_files, propose_harm])
+@long_after_first("trouble", [lose_token_files, propose_harm])
 def test_the_cluster_keeps_its_members_and_its_quorum(trouble, monkeypatch):
-    for seed in range(10 * SWEEP):
+    for seed in list_seeds(10 * SWEEP):
         world = deploy(seed)
         members = set(world.clusters[0].members)
         trouble(world, monkeypatch)
@@ -79,7 +79,7 @@ def test_the_cluster_keeps_its_members_and_its_quorum(trouble, monkeypatch):
         assert set(world.clusters[0].members) == members
 
 
-@pytest.mark.parametrize("trouble", [lose_token_files, propose_harm])
+@long_after_first("trouble", [lose_token_files, propose_harm])
 def test_the_invariant_fails_without_the_guard(trouble, monkeypatch):
     world = deploy(2)
     monkeypatch.setattr(guard, "find_objection", lambda *_: "")

@@ -8,6 +8,8 @@ from tests.simulation.charm.stories import step_until
 from tests.simulation.charm.test_repairs import await_blocked, heal, list_copies
 from tests.simulation.charm.test_upgrades import deploy, read_codes
 
+pytestmark = pytest.mark.long
+
 __all__ = ["deploy"]
 
 

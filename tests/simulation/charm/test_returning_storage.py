@@ -1,7 +1,7 @@
 """Storage of lost units comes back with new ones, before, during and after rebuilds.
 
 A seed is one story. No data that a rebuild gave up starts again, no voter's data is called lost, and in
-the end the cluster is healthy, after one more rebuild at most. Replay one with CHARM_SEED=n.
+the end the cluster is healthy, after one more rebuild at most. Replay one with FIRST_SEED=n.
 """
 
 from unittest import mock
@@ -11,7 +11,7 @@ import pytest
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members import membership
 from etcd_charm.cluster.members.rebuild import GIVEN_UP, describe_hold, find_obstacle
-from tests.kit.sweeps import CHARM_SEED
+from tests.kit.sweeps import FIRST_SEED, long_after_first
 from tests.simulation.charm.actors import Unit
 from tests.simulation.charm.returning_world import ReturningWorld
 from tests.simulation.charm.test_convergence import SEEDS, explain, is_converged
@@ -78,9 +78,9 @@ def tell_story(seed: int) -> None:
     assert is_converged(world), explain(seed, world)
 
 
-@pytest.mark.parametrize("batch", range(-(-SEEDS // BATCH)))
+@long_after_first("batch", range(-(-SEEDS // BATCH)))
 def test_storage_that_comes_back_makes_no_second_cluster(batch: int) -> None:
-    for seed in range(CHARM_SEED + batch * BATCH, CHARM_SEED + min(SEEDS, (batch + 1) * BATCH)):
+    for seed in range(FIRST_SEED + batch * BATCH, FIRST_SEED + min(SEEDS, (batch + 1) * BATCH)):
         try:
             tell_story(seed)
         except AssertionError as fault:

@@ -2,10 +2,9 @@
 
 from pathlib import Path
 
-import pytest
 from ops import testing
 
-from tests.kit.sweeps import CHARM_SEED
+from tests.kit.sweeps import list_seeds, long_after_first
 from tests.simulation.charm.stories import (
     SEEDS,
     TYPED,
@@ -43,7 +42,7 @@ def follow(model: WholeModel) -> None:
     pass_hours(model)
 
 
-@pytest.mark.parametrize("content", SPOILT)
+@long_after_first("content", SPOILT)
 def test_members_resume_join_and_follow_beside_a_spoilt_secret(
     tmp_path: Path, content: dict[str, str] | None
 ) -> None:
@@ -63,7 +62,7 @@ def test_members_resume_join_and_follow_beside_a_spoilt_secret(
             assert "wrong option follow" in agent.status.message
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 8))
+@long_after_first("seed", list_seeds(SEEDS // 8))
 def test_whatever_is_typed_while_the_secret_changes_loses_nothing(
     seed: int, tmp_path: Path
 ) -> None:

@@ -2,15 +2,13 @@
 
 Stories of `test_convergence` have a little of everything. Here operators rotate authorities beside
 restores, switch TLS and users on and off beside failing hooks, or remove all units but one.
-Replay a story with CHARM_SEED=n.
+Replay a story with FIRST_SEED=n.
 """
 
 import random
 from collections.abc import Callable
 
-import pytest
-
-from tests.kit.sweeps import CHARM_SEED, SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds, long_after_first
 from tests.simulation.charm.test_convergence import (
     can_be_rebuilt,
     can_lose_one,
@@ -84,14 +82,14 @@ def tell_storm(seed: int) -> World:
     return world
 
 
-@pytest.mark.parametrize("seed", [*FAILED_ONCE, *range(CHARM_SEED, CHARM_SEED + SEEDS)])
+@long_after_first("seed", [*FAILED_ONCE, *list_seeds(SEEDS)])
 def test_whatever_happens_often_the_units_agree_in_the_end(seed: int) -> None:
     world = tell_storm(seed)
     assert is_converged(world) or is_lost(world), explain(seed, world)
     assert is_lost(world) or not world.list_lost(), explain(seed, world)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 5))
+@long_after_first("seed", list_seeds(SEEDS // 5))
 def test_a_snapshot_with_users_is_restored_in_plain_http(seed: int) -> None:
     """An earlier charm left auth on, as does a restore that was prepared before the option changed."""
     world = World(seed, leader_hears_itself=seed % 2 == 0)
@@ -108,7 +106,7 @@ def test_a_snapshot_with_users_is_restored_in_plain_http(seed: int) -> None:
     assert is_converged(world), explain(seed, world)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 5))
+@long_after_first("seed", list_seeds(SEEDS // 5))
 def test_units_that_lost_their_data_and_the_quorum_can_be_removed(seed: int) -> None:
     world = World(seed, leader_hears_itself=seed % 2 == 0)
     world.faults = False
@@ -129,7 +127,7 @@ def test_units_that_lost_their_data_and_the_quorum_can_be_removed(seed: int) -> 
     assert not world.list_lost(), explain(seed, world)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 5))
+@long_after_first("seed", list_seeds(SEEDS // 5))
 def test_the_only_copy_does_not_leave_units_that_lost_their_data(seed: int) -> None:
     world = World(seed, leader_hears_itself=seed % 2 == 0)
     world.faults = False

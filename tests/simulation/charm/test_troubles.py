@@ -10,7 +10,7 @@ from etcd_charm.cluster.members.guard import ELECTION_S
 from etcd_charm.cluster.steps import RestartMember
 from etcd_charm.reconcile.actions import members
 from etcd_charm.reconcile.relations import bags
-from tests.kit.sweeps import CHARM_SEED
+from tests.kit.sweeps import list_seeds
 from tests.simulation.charm.cluster_model import CLOSED_PORT
 from tests.simulation.charm.stories import (
     OFTEN,
@@ -31,6 +31,8 @@ from tests.simulation.charm.typist import (
 )
 from tests.simulation.charm.whole_machine import DAY_S, FATAL_LIMIT, SCHEDULED
 from tests.simulation.charm.whole_model import Agent, WholeModel, describe
+
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("units", [1, 3])
@@ -215,7 +217,7 @@ def test_two_units_that_are_removed_at_once_leave_a_majority_with_room(tmp_path:
         judge(model)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 2))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 2))
 def test_nothing_that_is_typed_beside_a_member_that_is_cut_off_costs_the_quorum(
     seed: int, tmp_path: Path
 ) -> None:
@@ -248,7 +250,7 @@ def test_nothing_that_is_typed_beside_a_member_that_is_cut_off_costs_the_quorum(
         judge(model)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 4))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 4))
 def test_no_member_moves_behind_a_firewall(seed: int, tmp_path: Path) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=2 + seed % 2) as model:
         cluster = model.staying[0].cluster
@@ -292,7 +294,7 @@ def test_the_last_member_moves_behind_a_firewall_only_once_it_is_alone(
         judge(model)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 4))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 4))
 def test_units_join_once_the_only_member_is_back_from_behind_a_firewall(
     seed: int, tmp_path: Path
 ) -> None:
@@ -314,7 +316,7 @@ def test_units_join_once_the_only_member_is_back_from_behind_a_firewall(
         judge(model)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 4))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 4))
 def test_a_learner_that_runs_finds_the_only_voter_behind_a_firewall_again(
     seed: int, tmp_path: Path
 ) -> None:
@@ -336,7 +338,7 @@ def test_a_learner_that_runs_finds_the_only_voter_behind_a_firewall_again(
 
 
 @pytest.mark.parametrize("is_joined", [False, True])
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 4))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 4))
 def test_a_longer_timeout_reaches_members_that_cannot_elect(
     seed: int, tmp_path: Path, *, is_joined: bool
 ) -> None:
@@ -358,7 +360,7 @@ def test_a_longer_timeout_reaches_members_that_cannot_elect(
         judge(model)
 
 
-@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 4))
+@pytest.mark.parametrize("seed", list_seeds(SEEDS // 4))
 def test_a_fatal_change_stays_with_one_member_while_the_others_stall(
     seed: int, tmp_path: Path
 ) -> None:

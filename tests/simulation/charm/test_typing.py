@@ -3,14 +3,14 @@
 A seed is one story of the whole charm on one to three units, beside a client that writes. At its end
 the operator resets all options and resumes all members: then the cluster has to be healthy. Further
 stories have certificates that count, and a related authority: see `authority_stories`.
-CHARM_SEED=n replays one story.
+FIRST_SEED=n replays one story.
 """
 
 from pathlib import Path
 
 import pytest
 
-from tests.kit.sweeps import CHARM_SEED
+from tests.kit.sweeps import list_seeds, long_after_first
 from tests.simulation.charm.authority import Mood
 from tests.simulation.charm.authority_stories import (
     change_mood,
@@ -57,12 +57,12 @@ PLANTED = (
 PINNED = {*FAILED_BESIDE_AN_AUTHORITY, *(seed for _, seed, _ in PLANTED)}
 
 
-@pytest.mark.parametrize("seed", [*FAILED_ONCE, *range(CHARM_SEED, CHARM_SEED + SEEDS)])
+@long_after_first("seed", [*FAILED_ONCE, *list_seeds(SEEDS)])
 def test_whatever_is_typed_loses_nothing_and_is_told_truly(seed: int, tmp_path: Path) -> None:
     tell_story(seed, tmp_path)
 
 
-@pytest.mark.parametrize("seed", sorted({*PINNED, *range(CHARM_SEED, CHARM_SEED + SEEDS // 2)}))
+@pytest.mark.parametrize("seed", sorted({*PINNED, *list_seeds(SEEDS // 2)}))
 @pytest.mark.long
 def test_whatever_is_typed_beside_an_authority_all_reach_each_other(
     seed: int, tmp_path: Path
@@ -97,9 +97,7 @@ def test_a_withdrawn_certificate_serves_while_the_authority_is_silent(tmp_path: 
         withdraw(FickleModel)
 
 
-@pytest.mark.parametrize(
-    "seed", [*FAILED_IN_RECOVERIES, *range(CHARM_SEED, CHARM_SEED + SEEDS // 4)]
-)
+@pytest.mark.parametrize("seed", [*FAILED_IN_RECOVERIES, *list_seeds(SEEDS // 4)])
 @pytest.mark.long
 def test_recoveries_in_any_order_lose_nothing(seed: int, tmp_path: Path) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=3) as model:
@@ -161,7 +159,7 @@ def test_the_stories_notice_what_is_planted(
     assert fault in find_fault(tmp_path, kind, action, has_typo=has_typo)
 
 
-@pytest.mark.parametrize(("kind", "seed", "fault"), PLANTED)
+@long_after_first(("kind", "seed", "fault"), PLANTED)
 def test_the_stories_beside_an_authority_notice_what_is_planted(
     tmp_path: Path, kind: type[CertifiedModel], seed: int, fault: str
 ) -> None:

@@ -24,6 +24,8 @@ from tests.simulation.charm.handshakes import find_refusal, read_end_s
 from tests.simulation.charm.stories import judge
 from tests.simulation.charm.whole_model import Agent, Fault, describe
 
+pytestmark = pytest.mark.long
+
 RETAINED = 7
 """The default of `snapshot-retention`."""
 YEAR_DAYS = 380

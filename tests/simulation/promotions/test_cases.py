@@ -35,6 +35,8 @@ from tests.simulation.promotions.world import (
     count_versions,
 )
 
+pytestmark = pytest.mark.long
+
 R = TypeVar("R", bound=Message)
 
 
@@ -63,7 +65,6 @@ def test_answers_of_a_former_lead_replace_no_newer_ones(
     assert standby.cluster.machine.lessor.leases[5].granted_s == 86400
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["raftkvd", "etcd", "old etcd"])
 def test_a_look_of_a_former_lead_ends_no_stop_of_a_later_one(
     kind: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
@@ -166,7 +167,6 @@ def test_a_promotion_says_that_the_primary_was_retired_meanwhile(
     assert "not promoted, and the primary is retired" in heard[0]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("lost_count", [1, 2, 1000])
 @pytest.mark.parametrize("kind", ["raftkvd", "etcd", "old etcd"])
 def test_a_promotion_that_is_cut_off_says_what_became_of_the_primary(

@@ -15,7 +15,7 @@ from raftkv.replication.proposals import NotAppliedError, propose
 from raftkv.replication.raftkvd_stop import UnconfirmedError
 from raftkv.replication.standby import Standby
 from raftkv.replication.state import Stage
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 from tests.simulation.promotions.races import run_race
 
 SEEDS = 30 * SWEEP
@@ -23,7 +23,7 @@ MUTANT_SEEDS = 10_000
 
 
 def test_a_planned_promotion_loses_nothing_in_any_order():
-    races = map(run_race, range(SEEDS))
+    races = map(run_race, sorted({*range(SEEDS), *list_seeds(SEEDS)}))
     assert sum(bool(race.successes) for race in races) > SEEDS / 2
 
 

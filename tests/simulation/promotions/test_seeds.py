@@ -23,7 +23,7 @@ from raftkv.replication.proposals import (
     list_client_urls,
 )
 from raftkv.replication.source import Source
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import SWEEP, list_seeds
 from tests.simulation.promotions.world import (
     World,
 )
@@ -41,7 +41,7 @@ def run(seed: int, clocks: Callable[[World], None]) -> World:
 
 def test_one_cluster_has_all_that_was_acknowledged(clocks: Callable[[World], None]) -> None:
     promotions = {False: 0, True: 0}
-    for seed in range(SEEDS):
+    for seed in sorted({*range(SEEDS), *list_seeds(SEEDS)}):
         world = run(seed, clocks)
         promotions[world.is_etcd] += world.promotions
     assert min(promotions.values()) > SEEDS / 10

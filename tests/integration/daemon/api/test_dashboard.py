@@ -21,6 +21,8 @@ from tests.kit.browser import PROGRAM, Browser
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 15.0
 needs_browser = pytest.mark.skipif(PROGRAM is None, reason="chromium is not here")
 

@@ -22,7 +22,7 @@ from raftkv.api.pages import dashboard
 from tests.kit.browser import PROGRAM, Browser
 from tests.kit.waiting import wait_for
 
-pytestmark = pytest.mark.skipif(PROGRAM is None, reason="chromium is not here")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(PROGRAM is None, reason="chromium is not here")]
 
 PICTURES = Path(__file__).resolve().parents[3] / "fixtures/dashboard"
 SCREENS = {"wide": (1200, 1500), "narrow": (390, 2400)}

@@ -30,6 +30,8 @@ from tests.kit.odd_encodings import hide_nesting
 from tests.kit.servers import Cluster, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 SILENT_CLIENTS = 10_000
 SILENT_CLIENT_BYTES_MAX = (50 << 20) // 10_000
 

@@ -25,11 +25,11 @@ from etcdwire.protobuf import encode
 from kvclient import Election, Lock, LockLostError
 from kvclient.connections.connection import request_headers
 from tests.kit.servers import Cluster
-from tests.kit.sweeps import IS_LONG
+from tests.kit.sweeps import SWEEP
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 
-STOPS = 10 if IS_LONG else 2
+STOPS = min(2 * SWEEP, 10)
 HOLDER = """
 import contextlib, sys, time
 from etcdwire import messages as m

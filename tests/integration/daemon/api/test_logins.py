@@ -23,6 +23,8 @@ from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 from tests.kit.writer import TimedWriter, p99
 
+pytestmark = pytest.mark.long
+
 CONNECTIONS = 100
 LOGINS_EACH = 100
 ROUNDS, SPAN_S = 5, 8.0

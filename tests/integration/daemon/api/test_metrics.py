@@ -21,6 +21,8 @@ from kvclient import KvClientError, RequestError
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ETCD = Path(__file__).resolve().parents[3] / "fixtures" / "etcd-3.4.23-metrics.txt"
 ALERTED_ON = {
     "etcd_server_has_leader",

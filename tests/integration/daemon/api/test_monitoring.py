@@ -24,9 +24,10 @@ from tests.kit.alert_rules import TOPOLOGY, list_dashboard_queries, read_rules
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
-pytestmark = pytest.mark.skipif(
-    shutil.which("prometheus") is None, reason="prometheus is not here"
-)
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(shutil.which("prometheus") is None, reason="prometheus is not here"),
+]
 
 
 @contextmanager

@@ -17,6 +17,8 @@ from tests.kit.notify_socket import hearing, list_statuses
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 WATCHDOG_S = 1.0
 
 

@@ -18,6 +18,8 @@ from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 
+pytestmark = pytest.mark.long
+
 STARTED = (
     'grpc_server_started_total{grpc_method="%s",grpc_service="etcdserverpb.KV",grpc_type="unary"}'
 )

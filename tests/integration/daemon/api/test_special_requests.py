@@ -11,6 +11,8 @@ import pytest
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 UPGRADE = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n"
 
 

@@ -19,6 +19,8 @@ from tests.conformance.api.runner import Server
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 FLAGS = ("--experimental-watch-progress-notify-interval", "500ms")
 WATCH = b"/etcdserverpb.Watch/Watch"
 FORM = "application/x-www-form-urlencoded"

@@ -11,6 +11,8 @@ import time
 from collections import deque
 from pathlib import Path
 
+import pytest
+
 from etcdwire import messages as m
 from etcdwire.http import grpc
 from etcdwire.protobuf import decode, encode
@@ -20,6 +22,8 @@ from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 from tests.kit.writer import MIB, p99
+
+pytestmark = pytest.mark.long
 
 WATCHES, PUTS = 1000, 200
 ROWS = 1000

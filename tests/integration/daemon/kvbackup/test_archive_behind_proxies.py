@@ -30,6 +30,8 @@ from tests.kit.engines import engine
 from tests.kit.servers import SOURCES, Cluster, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 class Site:
     """A cluster, the address of its proxy, and a folder for changes."""
@@ -125,6 +127,7 @@ def test_a_watch_that_moves_from_a_member_to_the_proxy_skips_nothing(site: Site)
             assert [event.kv and event.kv.mod_revision for event in found] == revisions
 
 
+@pytest.mark.weekly
 @pytest.mark.parametrize("merging", [engine("etcd")])
 @pytest.mark.parametrize("begins_at_proxy", [False, True])
 def test_a_history_that_moves_to_etcds_proxy_is_whole_and_ends(

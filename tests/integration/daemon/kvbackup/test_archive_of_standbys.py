@@ -22,6 +22,8 @@ from tests.integration.daemon.replication.test_standby_of_lost_primary import RO
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 GRANTS = {lease: 3600 + lease for lease in range(1, 9)}
 
 

@@ -35,6 +35,8 @@ from tests.kit.servers import Cluster
 from tests.kit.streamed_segments import stream_into
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

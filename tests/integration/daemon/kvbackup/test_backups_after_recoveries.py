@@ -59,7 +59,8 @@ def restored(operator, *source):
     )
     with other, other.client() as client:
         operator.cluster, operator.environment["ETCDCTL_ENDPOINTS"] = other, other.endpoints[0]
-        assert (f"starts at revision {client.status().revision}." in said) == ("://" in source[0])
+        names_revision = "://" in source[0] and operator.environment["PYTHONPATH"] == SOURCES
+        assert (f"starts at revision {client.status().revision}." in said) == names_revision
         yield client.status()
     operator.cluster, operator.environment["ETCDCTL_ENDPOINTS"] = former, former.endpoints[0]
 

@@ -29,6 +29,7 @@ from tests.integration.daemon.kvbackup.test_archive import wait_for_another_seco
 from tests.kit.bucket_server import serve_bucket, serve_other
 from tests.kit.releases import RELEASES, unpack_release
 from tests.kit.servers import SOURCES, Cluster
+from tests.kit.sweeps import long_after_first, weekly_after_first
 from tests.kit.waiting import wait_for
 
 KEY = "a key of 16 or more"
@@ -103,13 +104,16 @@ with Client([url]) as client:
     place = f"{client.status().cluster_id:x}/{revision}/{revision}"
 print(store.put(packed.path, f"{folder}/scheduled", key, *[place] * hasattr(buckets, "format_place")))
 """
+SERVERS = ("moto", "weed", "rclone")
+in_a_bucket = weekly_after_first("store", SERVERS, indirect=True)
+on_every_server = long_after_first("store", ["folder", *SERVERS], indirect=True)
 
 
 @pytest.fixture(
     scope="module",
     params=[
         "folder",
-        *(pytest.param(one, marks=pytest.mark.long) for one in ("moto", "weed", "rclone")),
+        *(pytest.param(one, marks=pytest.mark.weekly) for one in SERVERS),
     ],
 )
 def store(request, tmp_path_factory):
@@ -226,6 +230,7 @@ def operator(store, tmp_path_factory):
         yield Operator(store, cluster, tmp_path_factory.mktemp("home"))
 
 
+@on_every_server
 def test_a_storage_lists_reads_writes_and_deletes(operator):
     storage, folder, large = operator.storage, operator.folder, os.urandom(PART_BYTES + 5)
     small = {f"{folder}/changes/1/{number}": bytes([number]) * 50 for number in range(3)}
@@ -246,6 +251,7 @@ def test_a_storage_lists_reads_writes_and_deletes(operator):
 
 
 @pytest.mark.long
+@on_every_server
 def test_an_encrypted_repository_restores_any_time_with_the_key_alone(operator):
     with operator.archiving():
         first = operator.archive("app/a", "secret value")
@@ -456,9 +462,8 @@ def release(commit, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("commit", ["47ef7f05", "a9408a65", "6cec0a17"])
+@in_a_bucket
 def test_the_bucket_of_a_released_charm_restores_and_continues(operator, release):
-    if not operator.url.startswith("s3:"):
-        pytest.skip("the charm writes only to S3")
     words = [operator.cluster.endpoints[0], operator.folder, KEY, str(operator.home)]
     command, environment = (
         [sys.executable, "-c", RELEASED_CHARM, *words],
@@ -498,9 +503,8 @@ def test_the_plain_folder_of_a_release_restores_and_continues(release, tmp_path_
 
 @pytest.mark.long
 @pytest.mark.parametrize("commit", ["c1ab5204", "47ef7f05"])
+@in_a_bucket
 def test_the_snapshots_of_the_first_buckets_restore_and_continue(operator, commit, tmp_path):
-    if not operator.url.startswith("s3:"):
-        pytest.skip("the charm writes only to S3")
     if not unpack_release(commit, tmp_path, "src"):
         pytest.skip(f"needs commit {commit}: use a full clone")
     command = [

@@ -28,6 +28,8 @@ from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import PATIENT_S, SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 HASH = b"/etcdserverpb.Maintenance/Hash"
 STORED_REVISION = """
 import pathlib, sys

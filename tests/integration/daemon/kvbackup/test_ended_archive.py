@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from kvclient.archive.folder import list_spans
 from tests.integration.daemon.kvbackup.test_archive import start_archive, stop_archive
 from tests.integration.daemon.snapshot.test_restore import control, run_control
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
+
+pytestmark = pytest.mark.long
 
 
 def test_a_folder_that_ends_before_the_snapshot_is_named(tmp_path: Path) -> None:

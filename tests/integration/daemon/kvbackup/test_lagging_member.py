@@ -18,6 +18,8 @@ from tests.kit.engines import engine
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.waiting import PATIENCE, wait_for
 
+pytestmark = pytest.mark.long
+
 ENGINES = [engine("raftkv"), engine("etcd")]
 WAIT_S = 20
 FLAGS = ("--election-timeout=2000", "--pre-vote=true")

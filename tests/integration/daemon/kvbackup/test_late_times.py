@@ -8,8 +8,12 @@ import urllib.request
 from datetime import datetime
 from pathlib import Path
 
+import pytest
+
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Process
+
+pytestmark = pytest.mark.long
 
 DISTANCE_S = 0.7
 TTL_S = 60

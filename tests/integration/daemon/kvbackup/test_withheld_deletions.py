@@ -26,7 +26,7 @@ from tests.kit.servers import Cluster, command_of
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
-pytestmark = pytest.mark.skipif(not command_of("etcd"), reason="no etcd")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(not command_of("etcd"), reason="no etcd")]
 
 
 def replace_key(client: Client, gone: bytes, puts: list[bytes]) -> int:

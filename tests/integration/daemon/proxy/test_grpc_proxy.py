@@ -33,6 +33,8 @@ from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 class Proxy:
     def __init__(self, directory: Path, endpoints: str, *flags: str, scheme: str = "http") -> None:

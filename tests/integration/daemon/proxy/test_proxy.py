@@ -23,6 +23,8 @@ from tests.integration.daemon.server.test_certificates import Server
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 def request(url: str, method: str = "GET", data: str = "") -> tuple[int, bytes]:
     wanted = urllib.request.Request(url, data=data.encode() or None, method=method)

@@ -14,6 +14,8 @@ from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 SERIAL = 0x7001
 WAIT_S = 10.0
 

@@ -11,6 +11,8 @@ import pytest
 from kvclient import Client, RequestError, Unavailable
 from tests.kit.relayed_cluster import RelayedCluster
 
+pytestmark = pytest.mark.long
+
 DISTANCE_S = 0.2
 
 

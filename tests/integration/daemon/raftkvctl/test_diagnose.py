@@ -49,6 +49,8 @@ from tests.kit.servers import Cluster, free_ports, is_healthy
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 Output = pytest.CaptureFixture[str]
 SAMPLES = 4
 """So many say what is usual, and so many are taken while something is wrong."""

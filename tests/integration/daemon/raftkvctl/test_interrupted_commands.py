@@ -19,6 +19,8 @@ from kvclient import Client
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 SLOW_TO_END = """\
 trap 'echo "told" >&2; while [ ! -e "{file}" ]; do sleep 0.05; done; echo ended; exit 7' TERM INT HUP
 echo begun

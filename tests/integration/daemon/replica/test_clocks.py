@@ -24,7 +24,10 @@ from tests.kit.waiting import assert_within, wait_for
 LIBRARY = find_library()
 DAY_S = 86400
 TTL_S = 6
-pytestmark = pytest.mark.skipif(LIBRARY is None, reason="no libfaketime to be had")
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(LIBRARY is None, reason="no libfaketime to be had"),
+]
 
 
 def is_there_v2(member: Process, key: str) -> bool:

@@ -15,6 +15,8 @@ from tests.integration.daemon.snapshot.test_restore import control, promoted
 from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 FLAG = "--force-new-cluster"
 
 

@@ -12,18 +12,16 @@ import signal
 import time
 from pathlib import Path
 
-import pytest
-
 from kvclient import Client, KvClientError
 from tests.kit.clocks import WrongClock, find_library
 from tests.kit.histories import EventCollector, HistoryClient
 from tests.kit.linearizability import find_violation
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Process
-from tests.kit.sweeps import IS_LONG
+from tests.kit.sweeps import long_after_first
 from tests.kit.waiting import wait_for
 
-SECONDS = float(os.environ.get("FAULT_SECONDS", "60" if IS_LONG else "5"))
+LONG_S = float(os.environ.get("FAULT_SECONDS", "60"))
 CLIENTS = 5
 KEYS = 4
 
@@ -130,8 +128,10 @@ class Chaos:
             conditions.delay_s = 0.0
 
 
-@pytest.mark.parametrize("size", [3, pytest.param(5, marks=pytest.mark.long)])
-def test_histories_are_linearizable_and_watches_complete(tmp_path: Path, size: int) -> None:
+@long_after_first(("size", "seconds"), [(3, 5), (3, LONG_S), (5, LONG_S)])
+def test_histories_are_linearizable_and_watches_complete(
+    tmp_path: Path, size: int, seconds: float
+) -> None:
     seed = int(os.environ.get("FAULT_SEED", "1")) * 100 + size
     with FaultyCluster(tmp_path, size) as cluster:
         clients = [HistoryClient(cluster.endpoints, seed + i, KEYS, 0.004) for i in range(CLIENTS)]
@@ -139,9 +139,9 @@ def test_histories_are_linearizable_and_watches_complete(tmp_path: Path, size: i
         for thread in (*clients, *collectors):
             thread.start()
         chaos = Chaos(cluster, seed)
-        chaos.run(SECONDS)
+        chaos.run(seconds)
         cluster.wait_healthy()
-        wait_for(lambda: count_done(clients) > 10 * SECONDS, 60, "a history to look at")
+        wait_for(lambda: count_done(clients) > 10 * seconds, 60, "a history to look at")
         for client in clients:
             client.stop()
         with cluster.client() as last:
@@ -153,7 +153,7 @@ def test_histories_are_linearizable_and_watches_complete(tmp_path: Path, size: i
         history = [operation for client in clients for operation in client.history]
         done = count_done(clients)
         print(
-            f"{size} members, {SECONDS} s, seed {seed}: {chaos.counts}; {done} operations done, "
+            f"{size} members, {seconds} s, seed {seed}: {chaos.counts}; {done} operations done, "
             f"{len(history) - done} of unknown outcome, {len(expected)} revisions"
         )
         assert find_violation(history) == ""

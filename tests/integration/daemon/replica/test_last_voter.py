@@ -29,6 +29,8 @@ from raftkv.values import (
 from tests.kit.servers import Cluster, Process
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 def found_with_removal(cluster: Cluster, member: Process, *, is_committed: bool) -> None:
     """Write the files of a member whose log ends with the removal of the one named "removed"."""

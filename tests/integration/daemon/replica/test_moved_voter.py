@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.kit.servers import Cluster, free_ports, is_healthy
 from tests.kit.waiting import wait_for
+
+pytestmark = pytest.mark.long
 
 
 def test_a_learner_finds_the_only_voter_at_its_new_address(tmp_path: Path) -> None:

@@ -17,6 +17,8 @@ from raftkv.values import ClusterId, MemberId
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 SLOW_COPIES = ["--snapshot-count=1000", f"--snapshot-rate={1 << 20}"]
 
 

@@ -15,6 +15,8 @@ from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 def test_no_member_takes_a_change_that_counts_on_one_that_is_cut_off(tmp_path: Path) -> None:
     """Neither a follower nor a leader that has only just begun has missed it yet."""

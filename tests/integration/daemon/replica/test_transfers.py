@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from etcdwire import messages as m
 from kvclient import Client
 from tests.integration.daemon.replica.test_versions import hash_at
@@ -16,6 +18,8 @@ from tests.integration.daemon.snapshot.test_restore import put_v2, read_v2
 from tests.kit.notify_socket import hearing, list_statuses
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
+
+pytestmark = pytest.mark.long
 
 MIB = 1 << 20
 ENTRIES_KEPT = 1000

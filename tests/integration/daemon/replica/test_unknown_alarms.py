@@ -13,6 +13,8 @@ from raftkvctl.__main__ import run
 from raftkvctl.cluster.users import _print_role
 from tests.kit.servers import PATIENT_S, Cluster
 
+pytestmark = pytest.mark.long
+
 
 def test_it_is_shown_and_ended(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:

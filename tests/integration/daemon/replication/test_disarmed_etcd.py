@@ -10,7 +10,7 @@ from kvclient import KvClientError
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 
-pytestmark = pytest.mark.parametrize("name", [engine("etcd")])
+pytestmark = [pytest.mark.long, pytest.mark.parametrize("name", [engine("etcd")])]
 
 
 def fill(client):

@@ -14,6 +14,8 @@ from kvclient import Client, KvClientError
 from tests.kit.servers import Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 def make_member(folder: Path, name: str) -> Process:
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))

@@ -22,6 +22,8 @@ from tests.integration.daemon.replication.test_standby import (
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 RANGE_STREAM = b"/etcdserverpb.KV/RangeStream"
 CAMPAIGN = b"/v3electionpb.Election/Campaign"
 READS: dict[bytes, Message] = {

@@ -21,6 +21,8 @@ from tests.kit.servers import Cluster, Process
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 
+pytestmark = pytest.mark.long
+
 BACKLOG_BYTES = 10_000
 
 

@@ -21,6 +21,8 @@ from tests.kit.servers import Cluster, Process
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 def kill_in_call(leader: Process, board: Switchboard, primary: Cluster, call: bytes) -> None:
     """Begin a promotion, in which the primary carries out this call and the leader never hears of it."""

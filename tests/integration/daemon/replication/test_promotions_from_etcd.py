@@ -25,6 +25,8 @@ from tests.kit.servers import Cluster, free_ports, is_healthy
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 RAISES_STOP = re.compile(rb"\x08\x01\x10.{9}\x18\x02", re.DOTALL)
 """The request that raises CORRUPT with a standby's mark."""
 

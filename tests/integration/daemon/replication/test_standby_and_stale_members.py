@@ -32,6 +32,8 @@ from tests.kit.servers import Cluster, free_ports
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ENGINES = [engine("raftkv"), engine("etcd"), engine("newest")]
 
 

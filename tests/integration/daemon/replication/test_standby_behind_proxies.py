@@ -14,6 +14,8 @@ from tests.kit.engines import engine
 from tests.kit.servers import Cluster, Process, command_of, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @contextmanager
 def run_proxy(name: str, address: str, folder: Path, *flags: str) -> Iterator[None]:

@@ -26,6 +26,8 @@ from tests.kit.servers import Cluster, command_of, free_ports
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("login", [[], ["--user=root:secret"]], ids=["nobody", "root"])
 def test_no_command_goes_on_to_another_cluster(

@@ -22,6 +22,8 @@ from tests.kit.one_member import OneMember
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ASKED = 'grpc_server_started_total{grpc_method="Changes"[^}]*}'
 
 

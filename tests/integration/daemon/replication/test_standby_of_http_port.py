@@ -7,6 +7,8 @@ from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.skipif(
     command_of("newest") is None,

@@ -32,6 +32,8 @@ from tests.kit.servers import Cluster, Process, command_of, free_ports
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ROOT = {"username": "root", "password": "secret"}
 SERVICES = (b"/etcdserverpb.", b"/raftkv.")
 

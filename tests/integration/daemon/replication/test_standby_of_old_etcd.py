@@ -26,7 +26,7 @@ from tests.kit.servers import Cluster
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
-pytestmark = pytest.mark.parametrize("engine", [engine("etcd")])
+pytestmark = [pytest.mark.long, pytest.mark.parametrize("engine", [engine("etcd")])]
 DELETION = m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"a"))
 
 

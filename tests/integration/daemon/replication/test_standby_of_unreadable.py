@@ -20,6 +20,8 @@ from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 FLAW = "a user or role cannot be read"
 TOO_MANY = "revision 6 has more than 3 changes"
 Pair = tuple[Cluster, Cluster]

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from kvclient import Client, KvClientError
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
+
+pytestmark = pytest.mark.long
 
 
 def has(client: Client, key: str) -> bool:

@@ -37,6 +37,8 @@ from tests.kit.servers import Cluster
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ENGINES = [engine("raftkv"), engine("etcd"), engine("newest")]
 
 

@@ -25,6 +25,8 @@ from tests.kit.servers import SOURCES, Cluster
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> str:

@@ -15,6 +15,8 @@ from tests.integration.daemon.replication.test_standby import (
 from tests.integration.daemon.replication.test_standby_of_lost_primary import wait_told
 from tests.kit.servers import Cluster
 
+pytestmark = pytest.mark.long
+
 ITSELF = "names this standby itself, or a standby of it"
 
 

@@ -22,6 +22,8 @@ from tests.kit.servers import Cluster, free_ports
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 QUOTA_BYTES = 1 << 20
 MARK = make_mark(1, ["http://standby:2379"], 1)
 DEACTIVATE = b"\x08\x02\x10"

@@ -18,6 +18,8 @@ from tests.kit.engines import engine
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd")])
 def test_only_the_promoted_one_takes_writes(engine: str, tmp_path: Path) -> None:

@@ -20,6 +20,8 @@ from tests.integration.daemon.replication.test_standby import standby_command, s
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ABOUT_ITSELF = {
     "Alarm", "Audit", "AuthStatus", "Authenticate", "Check", "Defragment", "Downgrade", "Hash",
     "MemberAdd", "MemberList", "MemberPromote", "MemberRemove", "MemberUpdate", "MoveLeader",

@@ -29,6 +29,8 @@ from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 
+pytestmark = pytest.mark.long
+
 
 @contextmanager
 def running(file: Path, size_max: int = 0, former_max: int = 2) -> Iterator[AuditLog]:

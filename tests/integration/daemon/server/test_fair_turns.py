@@ -12,6 +12,8 @@ from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.kit.writer import TimedWriter, p99
 
+pytestmark = pytest.mark.long
+
 PUTS = 150
 TIMES = 2.0
 SLACK_S = 0.05

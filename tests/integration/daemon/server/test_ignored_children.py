@@ -7,8 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.integration.daemon.snapshot.test_restore import run_control
 from tests.kit.servers import SOURCES, Cluster
+
+pytestmark = pytest.mark.long
 
 IGNORE_AND_RUN = """
 import os, signal, sys

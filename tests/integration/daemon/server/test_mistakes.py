@@ -11,6 +11,8 @@ import pytest
 
 from tests.kit.servers import Cluster, command_of, free_ports
 
+pytestmark = pytest.mark.long
+
 
 def run(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(

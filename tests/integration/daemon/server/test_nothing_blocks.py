@@ -21,6 +21,8 @@ from tests.kit.servers import Cluster, Process
 from tests.kit.standstill import Standstill
 from tests.kit.writer import TimedWriter
 
+pytestmark = pytest.mark.long
+
 KEYS = 1_000_000
 PER_TXN = 128
 LARGE_VALUES = 2000
@@ -47,6 +49,7 @@ def longest_lag_s(member: Process) -> float:
     return member.read_number("raftkv_loop_longest_lag_seconds")
 
 
+@pytest.mark.weekly
 def test_no_request_costs_the_leader_its_place() -> None:
     quota = "--quota-backend-bytes=8589934592"
     too_slow = []

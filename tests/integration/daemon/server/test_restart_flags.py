@@ -10,6 +10,8 @@ from kvclient import Client
 from tests.conformance.api.test_api import skip_if_other
 from tests.kit.servers import Cluster, Process, free_ports
 
+pytestmark = pytest.mark.long
+
 LATER = {
     "as kubeadm writes them": ["--initial-cluster={own}"],
     "of another cluster": ["--initial-cluster=x=http://127.0.0.1:1,{own}"],

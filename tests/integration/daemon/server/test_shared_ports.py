@@ -15,6 +15,8 @@ from tests.kit.authority import Authority
 from tests.kit.servers import Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 
 def make_member(directory: Path, listen: str, *flags: str) -> Process:
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))

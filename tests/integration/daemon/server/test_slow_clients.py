@@ -7,11 +7,15 @@ import sys
 import threading
 from pathlib import Path
 
+import pytest
+
 from etcdwire.http import frames
 from etcdwire.http.hpack import encode_headers
 from raftkv.server.sockets import connection
 from tests.kit.servers import Cluster
 from tests.kit.waiting import assert_within
+
+pytestmark = pytest.mark.long
 
 HEADERS = encode_headers(
     (

@@ -5,9 +5,13 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
+import pytest
+
 from etcdwire.own_services import standby as api
 from kvclient import Client, Unavailable
 from tests.kit.servers import Cluster
+
+pytestmark = pytest.mark.long
 
 
 def test_a_call_that_waits_for_changes_does_not_outlive_the_store(tmp_path: Path) -> None:

@@ -10,6 +10,8 @@ import pytest
 
 from raftkv.testing import Cluster, StartError
 
+pytestmark = pytest.mark.long
+
 PAGE = Path(__file__).resolve().parents[4] / "docs/how-to/test-with-pytest.md"
 
 

@@ -19,6 +19,8 @@ from kvclient.aio import AsyncClient
 from tests.kit.authority import Authority
 from tests.kit.servers import SOURCES, Cluster
 
+pytestmark = pytest.mark.long
+
 NAME = "localhost:2379"
 """etcd takes only names that look like an address."""
 

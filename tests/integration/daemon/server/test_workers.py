@@ -20,6 +20,8 @@ from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 from tests.kit.writer import ContinuousWriter
 
+pytestmark = pytest.mark.long
+
 WORKERS = 2
 
 

@@ -17,6 +17,8 @@ from tests.kit.authority import HOUR, NOW
 from tests.kit.servers import SOURCES, Cluster, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 NO_CERTIFICATE = "the server demands a client certificate: give --cert and --key"
 REFUSED = "the server does not accept our client certificate"
 

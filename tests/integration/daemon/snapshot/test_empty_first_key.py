@@ -21,6 +21,8 @@ from tests.integration.daemon.snapshot.test_snapshot_form import RESTORED_AS, ne
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 GRANT = b"/etcdserverpb.Auth/RoleGrantPermission"
 
 

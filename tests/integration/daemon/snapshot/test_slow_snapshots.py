@@ -15,6 +15,8 @@ from tests.integration.daemon.snapshot.test_snapshot_form import etcdctl
 from tests.kit.servers import NEWEST, ROOT, SOURCES, Cluster, Process, is_running
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 HOLD_WRITERS = """
 import os, pathlib, sys, time
 

@@ -10,12 +10,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from kvclient import Client
 from tests.integration.daemon.server.test_nothing_blocks import fill, longest_lag_s
 from tests.kit.servers import Cluster, Process
 from tests.kit.standstill import Standstill
 from tests.kit.waiting import wait_for
 from tests.kit.writer import MIB, TimedWriter, p99
+
+pytestmark = pytest.mark.long
 
 ROWS = 1_000_000
 GENERATIONS = 10
@@ -41,6 +45,7 @@ def busy_leader(folder: Path) -> Iterator[tuple[Process, Client, TimedWriter]]:
             assert client.get(b"key/%08d" % 7) == bytes(256)
 
 
+@pytest.mark.weekly
 def test_a_compaction_delays_nobody(tmp_path: Path) -> None:
     with busy_leader(tmp_path) as (leader, client, writer):
         wait_for(lambda: len(writer.puts_s) >= PUTS_BEFORE, 120, "puts to compare with")

@@ -5,10 +5,14 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from kvclient import Client, KeptLease
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.kit.writer import TimedWriter, fill, p99
+
+pytestmark = pytest.mark.long
 
 LARGE_MIB = 1024
 CALLS_BEFORE = 5000

@@ -7,9 +7,13 @@ import time
 from pathlib import Path
 from statistics import median
 
+import pytest
+
 from kvclient import Client
 from tests.kit.servers import Cluster
 from tests.kit.writer import fill
+
+pytestmark = pytest.mark.long
 
 FILL_MIB = 2048
 ROUNDS = 12
@@ -31,6 +35,7 @@ def rate(client: Client) -> float:
     return count / (time.monotonic() - began)
 
 
+@pytest.mark.weekly
 def test_free_space_costs_nothing_and_is_used_again(tmp_path: Path) -> None:
     places = [tmp_path / "fresh", tmp_path / "used"]
     for place in places:

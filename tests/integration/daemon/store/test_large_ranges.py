@@ -24,6 +24,8 @@ from tests.kit.servers import Cluster
 from tests.kit.wire import Wire
 from tests.kit.writer import MIB, TimedWriter, fill
 
+pytestmark = pytest.mark.long
+
 HUGE_MIB = 1024
 READERS = 8
 EXTRA_BYTES_MAX = 64 * MIB
@@ -149,6 +151,7 @@ class Reader(threading.Thread):
         self.status = stream.headers.get(b"grpc-status", b"")
 
 
+@pytest.mark.weekly
 def test_eight_huge_ranges_cost_little_memory_and_delay_nobody() -> None:
     flags = ["--quota-backend-bytes=8589934592"]
     with ram_disk(8) as folder, Cluster("raftkv", folder, 3, flags) as cluster:

@@ -21,6 +21,8 @@ from tests.integration.daemon.replica.test_versions import unpack, upgrade
 from tests.kit.servers import SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ROWS_IN_MEMORY = 300
 
 

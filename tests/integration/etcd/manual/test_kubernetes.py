@@ -20,7 +20,7 @@ from tests.kit.waiting import wait_for
 PAGE = "docs/how-to/etcd-for-kubernetes.md"
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.long,
+    pytest.mark.weekly,
     *(
         pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not in PATH")
         for program in ("kube-apiserver", "kubectl")

@@ -12,7 +12,7 @@ from tests.integration.etcd.manual.reader import inject
 from tests.kit.pages import Page, Shell
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 PAGE = "docs/how-to/run-raftkvd-without-juju.md"
 NOTHING = ROOT / "tests/integration/localjuju/charms/nothing"

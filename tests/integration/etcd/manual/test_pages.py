@@ -149,6 +149,7 @@ def test_free_space(juju, shell, keys):
     page.end()
 
 
+@pytest.mark.weekly
 def test_audit(juju, shell, keys):
     page = Page("docs/how-to/audit.md", shell)
     page.run("audit-log=changes")
@@ -173,6 +174,7 @@ def test_maintain(juju, shell):
     page.end()
 
 
+@pytest.mark.weekly
 def test_networks(juju, shell):
     page = Page("docs/how-to/networks.md", shell)
     page.run("port=3379")
@@ -252,6 +254,7 @@ def test_storage(juju, shell):
     remove(juju, "other")
 
 
+@pytest.mark.weekly
 def test_tutorial(tmp_path):
     """In a model of its own, which the page creates and destroys."""
     (tmp_path / ".venv").symlink_to(ROOT / ".venv")

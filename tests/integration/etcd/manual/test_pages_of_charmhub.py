@@ -27,9 +27,10 @@ from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import CREDENTIALS, Curl, Keys, list_endpoints
 from tests.kit.pages import Page, Shell
 from tests.kit.servers import Cluster, free_ports, is_healthy
+from tests.kit.sweeps import weekly_after_first
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 STAND_INS = Path(__file__).with_name("stand_ins")
 KUBERNETES = "kubernetes-control-plane"
@@ -207,7 +208,8 @@ def backups(programs, tmp_path, monkeypatch):
         run(shell, "tar czf v2.tar.gz -C two .")
 
 
-@pytest.mark.parametrize("engine", ["raftkv", "etcd"])
+@pytest.mark.long
+@weekly_after_first("engine", ["raftkv", "etcd"])
 def test_restore_a_charmhub_backup(backups, programs, juju, tmp_path, engine):
     shell = open_shell(tmp_path, juju.model)
     options = {"engine": engine, "enable-v2": True, "channel": "3.4/stable"}

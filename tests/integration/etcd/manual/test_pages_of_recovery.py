@@ -177,6 +177,7 @@ def recover_by_the_manual(juju, server, former):
     page.end()
 
 
+@pytest.mark.weekly
 def test_change_the_engine(juju, shell, keys, tmp_path):
     for name in ("etcd", "etcdctl"):
         (tmp_path / name).symlink_to(find_program(name))

@@ -14,7 +14,7 @@ from tests.integration.etcd.conftest import ETCD
 from tests.integration.etcd.stories import Curl, Keys, leader_of, wait_healthy
 from tests.kit.waiting import wait_for
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 
 @pytest.fixture(scope="module")

@@ -26,7 +26,7 @@ from tests.integration.etcd.stories import (
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.weekly]
 
 WRITES = 5
 ONE_ENGINE = pytest.mark.parametrize("engine", ["raftkv"], indirect=True)

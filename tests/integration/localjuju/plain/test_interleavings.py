@@ -15,6 +15,8 @@ from localjuju.records.entities import Records
 from tests.kit.plain_model import Lab
 from tests.kit.sweeps import SWEEP
 
+pytestmark = pytest.mark.long
+
 CHARMS = Path(__file__).parent / "charms"
 BARGE = CHARMS / "barge"
 SEEDS = 2 * SWEEP

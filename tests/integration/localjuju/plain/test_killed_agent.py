@@ -15,6 +15,8 @@ import pytest
 
 from tests.kit import killed_model
 
+pytestmark = pytest.mark.long
+
 EVERY = 41
 """How many writes apart the kills of the short test are."""
 
@@ -113,6 +115,7 @@ def test_killed_again_and_again(
     assert all(lines.count("install -") == 1 for lines in told(short / "again").values())
 
 
+@pytest.mark.weekly
 def test_killed_between_every_two_steps(
     undisturbed: tuple[int, dict[str, list[str]]], short: Path
 ) -> None:

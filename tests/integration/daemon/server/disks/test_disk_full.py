@@ -24,6 +24,8 @@ from tests.kit.disks import FILE_SYSTEMS, small_disk
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 DELETE_ALL = methodcaller("delete_prefix", b"k/")
 
 

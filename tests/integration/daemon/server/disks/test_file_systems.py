@@ -19,6 +19,8 @@ from tests.kit.disks import FILE_SYSTEMS, as_lower_layer, small_disk
 from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 WRITES = 600
 
 

@@ -24,16 +24,14 @@ from tests.integration.daemon.server.disks.test_damage import store_of
 from tests.integration.daemon.server.disks.test_lost_disks import read_reason
 from tests.kit.bit_flips import Parts, flip, list_selecting_bits, select_former_commit
 from tests.kit.servers import Cluster
-from tests.kit.sweeps import IS_LONG, SWEEP
+from tests.kit.sweeps import SWEEP
 from tests.kit.waiting import wait_for
+
+pytestmark = pytest.mark.long
 
 KEYS = [b"key/%03d" % number for number in range(200)] + [b"key/" + b"long" * 200]
 LEASES = range(1, 150)
 ROLES = [f"role{number}{'-' * 200}" for number in range(20)]
-SAMPLE = {
-    False: ("rows branch key", "free leaf value", "catalogue leaf value"),
-    True: ("index branch key", "index leaf key"),
-}
 
 
 def call_v2(member, path, body=None):
@@ -101,6 +99,7 @@ def start_checked(member, *, is_large):
     return False
 
 
+@pytest.mark.weekly
 @pytest.mark.parametrize("seed", range(max(SWEEP // 8, 1)))
 @pytest.mark.parametrize("is_large", [False, True], ids=["small", "large"])
 def test_a_member_answers_correctly_or_stops_for_repair(tmp_path, monkeypatch, is_large, seed):
@@ -117,7 +116,7 @@ def test_a_member_answers_correctly_or_stops_for_repair(tmp_path, monkeypatch, i
         shutil.copytree(tmp_path / "m0", tmp_path / "good")
         assert start_checked(member, is_large=is_large)
         expected = observe(cluster)
-        for part in sorted(parts.ranges) if IS_LONG else SAMPLE[is_large]:
+        for part in sorted(parts.ranges):
             member.kill()
             shutil.rmtree(tmp_path / "m0")
             shutil.copytree(tmp_path / "good", tmp_path / "m0")
@@ -130,7 +129,6 @@ def test_a_member_answers_correctly_or_stops_for_repair(tmp_path, monkeypatch, i
                 assert read_reason(member) in {"damaged", "outdated"}, log
 
 
-@pytest.mark.long
 def test_a_store_that_passes_its_checks_finds_every_row(tmp_path, monkeypatch):
     """Without a start for each flip, many more can be tried."""
     monkeypatch.setenv("ROWS_IN_MEMORY", "20")
@@ -160,7 +158,6 @@ def test_a_store_that_passes_its_checks_finds_every_row(tmp_path, monkeypatch):
         flip(store / "data.mdb", bit)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("last", ["put", "defragment", "stop"])
 def test_a_store_that_opens_at_its_former_commit_loses_no_write(tmp_path, last):
     with Cluster("raftkv", tmp_path, may_fail=True) as cluster:

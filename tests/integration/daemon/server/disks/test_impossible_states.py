@@ -12,6 +12,8 @@ from kvclient.errors import KvClientError
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 _BROKEN = """
 import sys
 from raftkv.raft.errors import InvariantViolated

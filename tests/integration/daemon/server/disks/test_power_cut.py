@@ -33,7 +33,10 @@ from tests.kit.sweeps import SWEEP
 from tests.kit.waiting import wait_for
 
 WAYS = ("nothing", "everything", "some", "torn")
-pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here")
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here"),
+]
 
 
 def arguments_for(directory: Path, ports: list[int]) -> list[str]:

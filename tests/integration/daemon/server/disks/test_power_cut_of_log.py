@@ -17,7 +17,10 @@ from tests.kit.power_cut import DiskImage, read_trace
 from tests.kit.servers import ROOT, SOURCES
 from tests.kit.sweeps import SWEEP
 
-pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here")
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here"),
+]
 WAYS = ("nothing", "some", "torn", "torn")
 
 

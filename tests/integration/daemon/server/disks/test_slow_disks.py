@@ -21,7 +21,10 @@ from tests.kit.servers import Cluster, Process
 from tests.kit.waiting import assert_within, wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here")
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here"),
+]
 GIVEN_AWAY_S = 3.0
 WRITES = 3000
 SLOW_S = 60.0

@@ -13,6 +13,8 @@ from raftkvctl.__main__ import run
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 Output = pytest.CaptureFixture[str]
 
 

@@ -19,6 +19,8 @@ from raftkv.server.peers.introductions import MAGIC
 from raftkv.server.peers.links import PeerLink, hello
 from raftkv.values import MemberId, Membership
 
+pytestmark = pytest.mark.long
+
 
 def host_with(accepted: Callable[[], object]) -> Any:
     """A member that has only a link."""
