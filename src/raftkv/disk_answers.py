@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 RESERVE_BYTES: Final = 16 << 20
-"""Kept on each disk, and given up when it is full (``server.disks.space``)."""
+"""Kept on each disk, and given up when it is full (``server.disks.pressure.space``)."""
 SYNCS_MAX: Final = 3
 """Syncs of one file at a start: the first may report an earlier failure that is over."""
 _PROBE: Final = "probe"

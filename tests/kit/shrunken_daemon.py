@@ -32,7 +32,7 @@ if __name__ == "__main__":
         limits = import_module("raftkv.backend.limits")
         limits.ROWS_IN_MEMORY = int(os.environ["ROWS_IN_MEMORY"])
     if "BACKLOG_BYTES" in os.environ:
-        threads = import_module("raftkv.server.disks.threads")
+        threads = import_module("raftkv.server.disks.writing.threads")
         threads.BACKLOG_BYTES = int(os.environ["BACKLOG_BYTES"])
     if "RECENT_MS" in os.environ:
         early = import_module("raftkv.store.upkeep.early_compaction")

@@ -23,11 +23,11 @@ from raftkv.backend.errors import NoSpaceError
 from raftkv.backend.index_building import prepare_index
 from raftkv.backend.twin import Twin
 from raftkv.replica.state.machine import Machine
-from raftkv.server.disks import store_files
-from raftkv.server.disks.data_dir import StoreView, load_machine
-from raftkv.server.disks.flushing import Flushing
-from raftkv.server.disks.store_files import StoreFiles
-from raftkv.server.disks.threads import FlushBatch, FlushThread
+from raftkv.server.disks.directory.data_dir import StoreView, load_machine
+from raftkv.server.disks.writing import store_files
+from raftkv.server.disks.writing.flushing import Flushing
+from raftkv.server.disks.writing.store_files import StoreFiles
+from raftkv.server.disks.writing.threads import FlushBatch, FlushThread
 from raftkv.values import Index, Term
 
 Entry = tuple[Index, Term, list[bytes]]

@@ -9,7 +9,7 @@ from pathlib import Path
 from raftkv.backend.environment import Environment
 from raftkv.backend.schema import Table
 from raftkv.replica.state.machine import Machine
-from raftkv.server.disks.data_dir import StoreView, load_machine
+from raftkv.server.disks.directory.data_dir import StoreView, load_machine
 from raftkv.snapshot.between_members import spool_file, spool_pages, unpack_file
 from raftkv.snapshot.export import export_file
 from raftkv.snapshot.restore import import_file

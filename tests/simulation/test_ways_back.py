@@ -38,7 +38,7 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.replication.full_copy import Copy
 from raftkv.replication.session import split_revisions
-from raftkv.server.disks.data_dir import StoreView, load_machine
+from raftkv.server.disks.directory.data_dir import StoreView, load_machine
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.between_members import unpack_file
 from raftkv.snapshot.export import export_file

@@ -2,7 +2,7 @@
 
 The table covers what only this member knows. Alarms and the standby phase are replicated, so the
 state machine enforces them: this member may not have applied the latest of them yet. Logins and
-the member's own upkeep are never held (``server.disks.held_writes``).
+the member's own upkeep are never held (``server.disks.pressure.held_writes``).
 """
 
 from __future__ import annotations

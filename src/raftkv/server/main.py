@@ -18,12 +18,12 @@ from raftkv.backend.errors import StorageError as BackendError
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.codecs.commands import LOGGED_DEPTH_MAX
 from raftkv.server.audit.log import AuditLog
-from raftkv.server.disks import data_dir
-from raftkv.server.disks.data_dir import Opened
-from raftkv.server.disks.needs_repair import recording_reason
-from raftkv.server.disks.owners import naming_owner
+from raftkv.server.disks.directory import data_dir
+from raftkv.server.disks.directory.data_dir import Opened
+from raftkv.server.disks.directory.needs_repair import recording_reason
+from raftkv.server.disks.directory.owners import naming_owner
+from raftkv.server.disks.pressure.space import make_room
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
-from raftkv.server.disks.space import make_room
 from raftkv.server.member import LocalMember, build_member
 from raftkv.server.peers.accepted import PeerConnection, PeerConnections
 from raftkv.server.peers.url_file import PeerUrlsFile

@@ -32,9 +32,9 @@ from raftkv.server.audit.log import AuditLog
 from raftkv.server.consensus.admission import WriteAdmission
 from raftkv.server.consensus.driver import Driver
 from raftkv.server.consensus.subscribers import Subscribers
-from raftkv.server.disks import data_dir
-from raftkv.server.disks.clock_note import ClockNote
-from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.directory import data_dir
+from raftkv.server.disks.directory.clock_note import ClockNote
+from raftkv.server.disks.directory.data_dir import Opened
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
 from raftkv.server.peers.cluster_clock import ClusterClock

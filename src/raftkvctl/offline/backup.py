@@ -18,7 +18,7 @@ from raftkv.log.errors import Corruption
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory, sync_names
 from raftkv.log.wal import Metadata, read_log
-from raftkv.server.disks.names import DIVERGED, INCARNATION
+from raftkv.server.disks.directory.names import DIVERGED, INCARNATION
 from raftkvctl.offline.whole_members import demand_free, making_member
 from raftkvctl.options import UsageError
 

@@ -14,7 +14,7 @@ from raftkv.log.wal import WalContents, read_log
 from raftkv.replica.booting import view_log
 from raftkv.replica.inputs import Boot
 from raftkv.replica.members.forcing import read_membership
-from raftkv.server.disks.data_dir import describe_gap
+from raftkv.server.disks.directory.data_dir import describe_gap
 from raftkv.values import Index, Member, MemberId, Term
 from raftkvctl.options import UsageError
 

@@ -29,8 +29,8 @@ from raftkv.log.wal import read_log
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.members.forcing import NotForceableError, force_alone
 from raftkv.replica.step import Replica
-from raftkv.server.disks.data_dir import StoreView, load_machine
-from raftkv.server.disks.threads import meta_rows
+from raftkv.server.disks.directory.data_dir import StoreView, load_machine
+from raftkv.server.disks.writing.threads import meta_rows
 from raftkv.snapshot.export import export_file, reading
 from raftkv.snapshot.source import append_hash
 from raftkvctl.offline.member_directory import read_boot

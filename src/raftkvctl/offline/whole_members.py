@@ -10,7 +10,7 @@ from pathlib import Path
 
 from kvclient.archive.file_locks import take_lock
 from raftkv.log.segment import sync_directory, sync_names
-from raftkv.server.disks.names import UNFINISHED
+from raftkv.server.disks.directory.names import UNFINISHED
 from raftkv.server.settings.log_place import describe_misplaced_log
 from raftkvctl.options import UsageError
 

@@ -10,7 +10,12 @@ from pathlib import Path
 import pytest
 
 from raftkv.log.wal import Wal
-from raftkv.server.disks.data_dir import found_cluster, has_member, mark_diverged, next_incarnation
+from raftkv.server.disks.directory.data_dir import (
+    found_cluster,
+    has_member,
+    mark_diverged,
+    next_incarnation,
+)
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkvctl.offline.backup import ATTEMPTS, Place, copy_member

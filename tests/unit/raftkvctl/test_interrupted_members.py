@@ -18,7 +18,7 @@ import pytest
 
 from etcdwire.hot import encode_key_value
 from raftkv.bbolt.writer import write_database
-from raftkv.server.disks import data_dir
+from raftkv.server.disks.directory import data_dir
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config, check
 from raftkv.server.settings.flags import ConfigError, read

@@ -11,7 +11,7 @@ from raftkv.backend import schema
 from raftkv.backend.environment import Environment
 from raftkv.log.wal import Wal
 from raftkv.replica.effects import Persist
-from raftkv.server.disks.data_dir import found_cluster, next_incarnation, open_files
+from raftkv.server.disks.directory.data_dir import found_cluster, next_incarnation, open_files
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check

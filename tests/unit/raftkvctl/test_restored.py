@@ -20,7 +20,7 @@ from raftkv.backend.environment import Environment
 from raftkv.backend.schema import Table
 from raftkv.bbolt.writer import write_database
 from raftkv.log.wal import read_log
-from raftkv.server.disks.data_dir import (
+from raftkv.server.disks.directory.data_dir import (
     found_cluster,
     has_member,
     move_restored_log,

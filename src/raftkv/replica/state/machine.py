@@ -117,7 +117,7 @@ _NO_SCRUB: Final = (Index(0), 0)
 
 @changeable
 class Unflushed:
-    """The changes that ``server.disks.flushing.Flushing.flush`` has yet to write to the backend."""
+    """The changes that ``server.disks.writing.flushing.Flushing.flush`` has yet to write to the backend."""
 
     rows: list[Change]
     v2: dict[int, bytes | None]
@@ -159,7 +159,7 @@ class Machine:
         """For who takes all changes; None while nobody does."""
         self.history_v2 = HistoryV2(tree.index)
         self._rows: list[Change] = []
-        """Until ``server.disks.flushing.Flushing.flush`` takes them with ``take_unflushed``."""
+        """Until ``server.disks.writing.flushing.Flushing.flush`` takes them with ``take_unflushed``."""
         self.chain = 0
         self.chain_origin = 0
         self.level = FIRST_LEVEL

@@ -49,11 +49,11 @@ from raftkv.server.consensus.notifications import (
 )
 from raftkv.server.consensus.subscribers import Subscribers
 from raftkv.server.consensus.transferee import choose_transferee
-from raftkv.server.disks import data_dir
-from raftkv.server.disks.data_dir import Opened
-from raftkv.server.disks.held_writes import HeldWrites
+from raftkv.server.disks.directory import data_dir
+from raftkv.server.disks.directory.data_dir import Opened
+from raftkv.server.disks.directory.needs_repair import Reason, record_reason
 from raftkv.server.disks.member_store import MemberStore
-from raftkv.server.disks.needs_repair import Reason, record_reason
+from raftkv.server.disks.pressure.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.steady_clock import boot_ns, monotonic_ms
 from raftkv.server.settings.config import Config

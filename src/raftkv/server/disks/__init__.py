@@ -1,1 +1,1 @@
-"""A member's files: writing threads, readers, full disks."""
+"""A member's files. ``member_store`` connects the packages."""

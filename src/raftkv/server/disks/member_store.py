@@ -17,18 +17,18 @@ from raftkv.raft.messages import Append
 from raftkv.replica.inputs import Input, Synced
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.views import ReplicaViews
-from raftkv.server.disks.backend_hashes import BackendHashes
-from raftkv.server.disks.background_check import BackgroundCheck
-from raftkv.server.disks.data_dir import Opened, load_machine, paths
-from raftkv.server.disks.flushing import Flushing
-from raftkv.server.disks.needs_repair import DAMAGE_REMEDY, Reason, record_reason
+from raftkv.server.disks.checks.backend_hashes import BackendHashes
+from raftkv.server.disks.checks.background_check import BackgroundCheck
+from raftkv.server.disks.directory.data_dir import Opened, load_machine, paths
+from raftkv.server.disks.directory.needs_repair import DAMAGE_REMEDY, Reason, record_reason
+from raftkv.server.disks.pressure.space import Space
+from raftkv.server.disks.pressure.write_stall import WriteStall
 from raftkv.server.disks.snapshots.exports import Deliver, Exports
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import Writers
-from raftkv.server.disks.space import Space
-from raftkv.server.disks.store_files import StoreFiles
-from raftkv.server.disks.threads import ROW_OVERHEAD_BYTES, LogThread
-from raftkv.server.disks.write_stall import WriteStall
+from raftkv.server.disks.writing.flushing import Flushing
+from raftkv.server.disks.writing.store_files import StoreFiles
+from raftkv.server.disks.writing.threads import ROW_OVERHEAD_BYTES, LogThread
 from raftkv.server.settings.config import Config
 from raftkv.values import Index, Term
 

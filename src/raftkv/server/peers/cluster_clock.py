@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftkv.api.interfaces import Consensus
-from raftkv.server.disks.clock_note import ClockNote
-from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.directory.clock_note import ClockNote
+from raftkv.server.disks.directory.data_dir import Opened
 from raftkv.server.process.steady_clock import ToldTime
 
 

@@ -15,7 +15,7 @@ from raftkv.proxy.directory import Directory
 from raftkv.proxy.members import MemberFinder, remembered_peer_urls
 from raftkv.proxy.reverse import ReverseProxy
 from raftkv.proxy.upstream import Timeouts, Upstream
-from raftkv.server.disks import data_dir
+from raftkv.server.disks.directory import data_dir
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.notify import notify_systemd
 from raftkv.server.protocols.http1 import Http1Codec

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from raftkv.replica.members.forcing import NotForceableError, force_alone, read_membership
-from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.directory.data_dir import Opened
 from raftkv.server.peers.url_file import UrlsByName, add_urls
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError

@@ -24,8 +24,8 @@ from etcdwire.data_classes import frozen
 from raftkv.host_names import drop_slow_names, is_listed
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.members.forcing import read_membership
-from raftkv.server.disks.data_dir import Opened
-from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
+from raftkv.server.disks.directory.data_dir import Opened
+from raftkv.server.disks.directory.needs_repair import NeedsRepairError, Reason
 from raftkv.server.peers.introductions import read_hello
 from raftkv.server.peers.links import RECONNECT_MAX_S
 from raftkv.server.peers.url_file import UrlsByName, add_urls

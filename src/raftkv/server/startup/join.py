@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
 from raftkv.host_names import drop_slow_names, is_listed
-from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
+from raftkv.server.disks.directory.needs_repair import NeedsRepairError, Reason
 from raftkv.server.peers.url_file import UrlsByName
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError

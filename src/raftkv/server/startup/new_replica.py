@@ -9,7 +9,7 @@ from raftkv.api.measures.counters import Metrics
 from raftkv.api.services import new_method_counters
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.step import Replica
-from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.directory.data_dir import Opened
 from raftkv.server.process.standard_error import DroppedLines
 from raftkv.server.settings.config import Config
 

@@ -19,7 +19,7 @@ from raftkv.log.wal import Wal
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Persist
-from raftkv.server.disks.data_dir import next_incarnation
+from raftkv.server.disks.directory.data_dir import next_incarnation
 from raftkv.server.peers.introductions import MAGIC
 from raftkv.server.sockets.accepting import TLS_HANDSHAKE
 from raftkv.server.startup.join import fetch_members

@@ -13,7 +13,7 @@ from raftkv.member_ids import cluster_id_of
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.effects import Persist
 from raftkv.replica.members.membership import encode_change
-from raftkv.server.disks.data_dir import create_files
+from raftkv.server.disks.directory.data_dir import create_files
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkv.values import (

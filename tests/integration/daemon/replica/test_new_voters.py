@@ -10,7 +10,7 @@ import pytest
 
 from kvclient import Client, Member
 from raftkv.replica.members.levels import WAITING_VOTERS
-from raftkv.server.disks.data_dir import create_files
+from raftkv.server.disks.directory.data_dir import create_files
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkv.values import ClusterId, MemberId

@@ -15,8 +15,8 @@ from kvclient import Client, KvClientError
 from raftkv.backend.environment import Environment
 from raftkv.backend.key_index import read_state
 from raftkv.backend.schema import Table
-from raftkv.server.disks.held_writes import WAIT_MAX_S
-from raftkv.server.disks.threads import BACKLOG_BYTES
+from raftkv.server.disks.pressure.held_writes import WAIT_MAX_S
+from raftkv.server.disks.writing.threads import BACKLOG_BYTES
 from tests.integration.daemon.replica.test_versions import unpack, upgrade
 from tests.kit.servers import SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for

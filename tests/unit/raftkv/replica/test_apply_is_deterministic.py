@@ -16,8 +16,8 @@ import pytest
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.backend.environment import Environment
 from raftkv.backend.schema import Table
-from raftkv.server.disks.data_dir import StoreView, load_machine
-from raftkv.server.disks.threads import meta_rows
+from raftkv.server.disks.directory.data_dir import StoreView, load_machine
+from raftkv.server.disks.writing.threads import meta_rows
 from raftkv.values import Index, Term
 from raftkv.watch.hub import Watcher
 from tests.kit.entries import Entries, state_of

@@ -15,7 +15,7 @@ from raftkv.bbolt.writer import write_database
 from raftkv.lease.lessor import TTL_MAX_S
 from raftkv.replica.codecs.commands import encode_grant
 from raftkv.replica.state.machine import Machine
-from raftkv.server.disks.data_dir import StoreView, load_machine
+from raftkv.server.disks.directory.data_dir import StoreView, load_machine
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.restore import import_file
 from raftkv.values import Index, Term

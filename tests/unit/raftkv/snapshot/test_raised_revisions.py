@@ -10,7 +10,7 @@ from etcdwire.hot import encode_key_value
 from raftkv.backend.environment import Environment
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.writer import write_database
-from raftkv.server.disks.data_dir import StoreView, load_machine
+from raftkv.server.disks.directory.data_dir import StoreView, load_machine
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.restore import REVISION_MAX, import_file
 from raftkv.store.mvcc import KeyValueStore

@@ -15,7 +15,7 @@ from typing import Final
 
 from etcdwire.errors import ApiError, Code
 from raftkv.api.interfaces import SnapshotSource
-from raftkv.server.disks.file_watch import FileWatch
+from raftkv.server.disks.directory.file_watch import FileWatch
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.leftovers import EXPORT_PREFIX
 from raftkv.server.disks.snapshots.writers import WriterError

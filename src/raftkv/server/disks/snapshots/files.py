@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.server.disks.snapshots.writers import DamageError, WriterError, Writers
-from raftkv.server.disks.store_files import MOVED, Commit, StoreFiles
+from raftkv.server.disks.writing.store_files import MOVED, Commit, StoreFiles
 
 SPACE_EVERY_S: Final = 0.5
 """How often a snapshot that waits for a commit looks whether the disk is full."""

@@ -17,7 +17,7 @@ from kvclient import Client, KvClientError, RequestError
 from kvclient.transactions import put
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replication.raftkvd_stop import announce
-from raftkv.server.disks.space import Space
+from raftkv.server.disks.pressure.space import Space
 from raftkvctl.__main__ import run
 from tests.integration.daemon.replication.test_standby import takes_writes, wait_equal
 from tests.kit.disks import FILE_SYSTEMS, small_disk

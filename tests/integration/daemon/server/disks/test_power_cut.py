@@ -21,7 +21,7 @@ from raftkv.replica.effects import Effects
 from raftkv.replica.inputs import Persisted, Tick
 from raftkv.replica.members.forcing import force_alone
 from raftkv.replica.step import Replica
-from raftkv.server.disks import data_dir
+from raftkv.server.disks.directory import data_dir
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.server.disks.clean_stop import take_clean_stop
-from raftkv.server.disks.threads import FlushBatch
+from raftkv.server.disks.checks.clean_stop import take_clean_stop
+from raftkv.server.disks.writing.threads import FlushBatch
 from tests.unit.raftkv.server.disks.test_store_files import Owner
 
 

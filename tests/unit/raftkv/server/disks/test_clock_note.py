@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.server.disks.clock_note import CHANGE_MS, RENEW_MS, ClockNote
+from raftkv.server.disks.directory.clock_note import CHANGE_MS, RENEW_MS, ClockNote
 from raftkv.server.process.steady_clock import NO_LAG, Lag
 
 HOUR = Lag(3_600_000, 1_700_000_000_000)

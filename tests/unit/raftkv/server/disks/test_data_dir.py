@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.server.disks.data_dir import (
+from raftkv.server.disks.directory.data_dir import (
     found_cluster,
     has_member,
     move_restored_log,
@@ -17,7 +17,7 @@ from raftkv.server.disks.data_dir import (
     open_files,
     paths,
 )
-from raftkv.server.disks.needs_repair import NeedsRepairError
+from raftkv.server.disks.directory.needs_repair import NeedsRepairError
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check

@@ -16,7 +16,7 @@ from raftkv.backend.key_index import entries_of
 from raftkv.backend.schema import Table
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.server.disks import limits as disk_limits
-from raftkv.server.disks.flushing import FLUSH_EVERY_S
+from raftkv.server.disks.writing.flushing import FLUSH_EVERY_S
 from raftkv.server.process import pace
 from raftkv.store import limits as store_limits
 from raftkv.store.lmdb_index import LmdbIndex
@@ -72,7 +72,7 @@ def test_nothing_is_committed_after_a_flush_that_failed(
 ) -> None:
     member = StoredMember(tmp_path)
     with monkeypatch.context() as patch:
-        patch.setattr("raftkv.server.disks.flushing.meta_rows", lambda *_: 1 / 0)
+        patch.setattr("raftkv.server.disks.writing.flushing.meta_rows", lambda *_: 1 / 0)
         member.apply((Index(1), Term(1), [put(b"k")]))
         with pytest.raises(ZeroDivisionError):  # the process ends with it
             member.run(1)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftkv.replica.codecs.commands import CommandKind, encode_lease_expire
-from raftkv.server.disks.held_writes import HELD_BYTES_MAX, WAIT_MAX_S, HeldWrites
+from raftkv.server.disks.pressure.held_writes import HELD_BYTES_MAX, WAIT_MAX_S, HeldWrites
 
 PUT = bytes((CommandKind.PUT,))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftkv.server.disks.latest_syncs import LatestSyncs
+from raftkv.server.disks.writing.latest_syncs import LatestSyncs
 
 
 def after(syncs: LatestSyncs, durations_s: list[float]) -> list[bool]:

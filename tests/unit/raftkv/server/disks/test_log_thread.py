@@ -20,7 +20,7 @@ from raftkv.api.measures.counters import Metrics
 from raftkv.api.services import new_method_counters
 from raftkv.log.wal import Metadata, Wal, read_log
 from raftkv.replica.effects import Persist
-from raftkv.server.disks.threads import LogThread
+from raftkv.server.disks.writing.threads import LogThread
 from raftkv.values import Entry, EntryKind, HardState, Index, MemberId, Term
 
 SEGMENT_BYTES = 4096

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.server.disks.read_ahead import SMALL_BYTES, read_ahead
+from raftkv.server.disks.directory.read_ahead import SMALL_BYTES, read_ahead
 
 
 def make_file(path: Path, size_bytes: int) -> Path:

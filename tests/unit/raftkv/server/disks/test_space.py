@@ -7,7 +7,7 @@ import zlib
 import pytest
 
 from raftkv.disk_answers import RESERVE_BYTES
-from raftkv.server.disks.space import NAME, Space
+from raftkv.server.disks.pressure.space import NAME, Space
 
 
 @pytest.fixture

@@ -27,14 +27,14 @@ from raftkv.backend.errors import NoSpaceError, StorageError
 from raftkv.backend.index_building import prepare_index
 from raftkv.backend.schema import Table
 from raftkv.replica.codecs.commands import CommandKind
-from raftkv.server.disks import threads
-from raftkv.server.disks.backend_hashes import BackendHashes
-from raftkv.server.disks.data_dir import StoreView
+from raftkv.server.disks.checks.backend_hashes import BackendHashes
+from raftkv.server.disks.directory.data_dir import StoreView
 from raftkv.server.disks.limits import HASH_SLICE_ROWS
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import WriterError, Writers
-from raftkv.server.disks.store_files import StoreFiles
-from raftkv.server.disks.threads import FlushBatch
+from raftkv.server.disks.writing import threads
+from raftkv.server.disks.writing.store_files import StoreFiles
+from raftkv.server.disks.writing.threads import FlushBatch
 from raftkv.server.process.pace import Pace
 from raftkv.store.v2.tree import TreeV2
 from raftkv.values import Index, Term

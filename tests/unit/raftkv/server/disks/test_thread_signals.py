@@ -5,7 +5,7 @@ import signal
 from collections import deque
 from pathlib import Path
 
-from raftkv.server.disks.threads import LogThread
+from raftkv.server.disks.writing.threads import LogThread
 from tests.kit.waiting import wait_for
 
 

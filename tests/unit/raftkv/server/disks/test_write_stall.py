@@ -14,7 +14,7 @@ from raftkv.raft.roles.leader import Leader
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind, encode_login
-from raftkv.server.disks.write_stall import HAND_OVER_BYTES, HAND_OVER_EVERY_S, WriteStall
+from raftkv.server.disks.pressure.write_stall import HAND_OVER_BYTES, HAND_OVER_EVERY_S, WriteStall
 from raftkv.values import Entry, EntryKind, HardState, Index, MemberId, Term
 
 PUT = bytes((CommandKind.PUT,))

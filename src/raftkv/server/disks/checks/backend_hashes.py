@@ -9,7 +9,7 @@ from raftkv.backend import schema
 from raftkv.backend.environment import View
 from raftkv.backend.schema import Table
 from raftkv.server.disks import limits
-from raftkv.server.disks.store_files import Commit, StoreFiles
+from raftkv.server.disks.writing.store_files import Commit, StoreFiles
 from raftkv.store.upkeep.checksum import crc32c
 
 Answer = Callable[[int], None]

@@ -19,7 +19,7 @@ from typing import Final
 from raftkv.disk_answers import sync
 from raftkv.log.segment import sync_directory
 from raftkv.replica.booting import find_known_ms
-from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.directory.data_dir import Opened
 from raftkv.server.process.steady_clock import NO_LAG, Lag, SteadyClock
 
 CHANGE_MS: Final = 1000

@@ -24,10 +24,10 @@ from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError
 from raftkv.backend.index_building import prepare_index
-from raftkv.server.disks.clean_stop import note_clean_stop
-from raftkv.server.disks.data_dir import StoreView, exchange_stores
-from raftkv.server.disks.file_watch import FileWatch
-from raftkv.server.disks.threads import INTERRUPTED, FlushBatch, FlushThread
+from raftkv.server.disks.checks.clean_stop import note_clean_stop
+from raftkv.server.disks.directory.data_dir import StoreView, exchange_stores
+from raftkv.server.disks.directory.file_watch import FileWatch
+from raftkv.server.disks.writing.threads import INTERRUPTED, FlushBatch, FlushThread
 from raftkv.server.process.large_files import end_in_background
 from raftkv.server.process.pace import Pace
 

@@ -48,16 +48,16 @@ from raftkv.replica.inputs import Boot
 from raftkv.replica.members.membership import bootstrap_entries, bootstrap_hard_state
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby_row import decode_standby_row
-from raftkv.server.disks.clean_stop import take_clean_stop
-from raftkv.server.disks.names import DIVERGED, INCARNATION, UNFINISHED
-from raftkv.server.disks.needs_repair import (
+from raftkv.server.disks.checks.clean_stop import take_clean_stop
+from raftkv.server.disks.checks.start_check import begin_checks, check_store, end_checks
+from raftkv.server.disks.directory.names import DIVERGED, INCARNATION, UNFINISHED
+from raftkv.server.disks.directory.needs_repair import (
     DAMAGE_REMEDY,
     NeedsRepairError,
     Reason,
     read_reason,
 )
-from raftkv.server.disks.read_ahead import read_ahead
-from raftkv.server.disks.start_check import begin_checks, check_store, end_checks
+from raftkv.server.disks.directory.read_ahead import read_ahead
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config, check_log_place
 from raftkv.server.settings.flags import ConfigError

@@ -36,7 +36,7 @@ from raftkv.replica.effects import Persist
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby_row import encode_standby_row
 from raftkv.server.disks import limits
-from raftkv.server.disks.latest_syncs import LatestSyncs
+from raftkv.server.disks.writing.latest_syncs import LatestSyncs
 from raftkv.server.process.pace import Pace
 from raftkv.store.v2.tree import EventV2
 from raftkv.values import Index

@@ -19,7 +19,7 @@ from raftkv.backend.errors import CorruptionError
 from raftkv.disk_answers import sync
 from raftkv.log.errors import Corruption
 from raftkv.log.segment import sync_directory
-from raftkv.server.disks.names import NEEDS_REPAIR
+from raftkv.server.disks.directory.names import NEEDS_REPAIR
 from raftkv.server.settings.flags import ConfigError
 
 VERSION: Final = 1

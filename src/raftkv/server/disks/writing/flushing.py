@@ -21,8 +21,8 @@ from raftkv.backend.schema import NUMBER, Table
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.views import ReplicaViews
 from raftkv.server.disks import limits
-from raftkv.server.disks.store_files import StoreFiles
-from raftkv.server.disks.threads import FlushBatch, meta_rows
+from raftkv.server.disks.writing.store_files import StoreFiles
+from raftkv.server.disks.writing.threads import FlushBatch, meta_rows
 from raftkv.server.process.pace import Forgetting, Pace
 from raftkv.store import limits as store_limits
 from raftkv.store.memory_index import MemoryIndex

@@ -22,7 +22,7 @@ from raftkv.backend.key_index import read_state
 from raftkv.backend.page_check import LARGE_TABLES, check_pages
 from raftkv.backend.schema import Table
 from raftkv.backend.truncation import demand_whole
-from raftkv.server.disks.needs_repair import DAMAGE_REMEDY, Reason, read_reason
+from raftkv.server.disks.directory.needs_repair import DAMAGE_REMEDY, Reason, read_reason
 from raftkv.server.disks.snapshots.writers import DamageError, Writer, WriterError
 from raftkv.server.process.notify import StartProgress
 

@@ -10,10 +10,10 @@ import time
 from typing import Final
 
 from raftkv.backend.schema import Table
+from raftkv.server.disks.checks.start_check import end_checks
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import WriterError
-from raftkv.server.disks.start_check import end_checks
-from raftkv.server.disks.store_files import Commit, StoreFiles
+from raftkv.server.disks.writing.store_files import Commit, StoreFiles
 
 RETRY_S: Final = 60.0
 LOOK_EVERY_S: Final = 1.0

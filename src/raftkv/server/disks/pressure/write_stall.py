@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.raft.messages import Append
-from raftkv.server.disks.held_writes import is_never_held
+from raftkv.server.disks.pressure.held_writes import is_never_held
 
 HAND_OVER_BYTES: Final = 1 << 20
 HAND_OVER_EVERY_S: Final = 600.0

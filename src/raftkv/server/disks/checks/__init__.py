@@ -1,0 +1,1 @@
+"""Checks of the store's integrity: at a start, in the background, and on request."""

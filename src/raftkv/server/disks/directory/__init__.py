@@ -1,0 +1,1 @@
+"""The data directory: opening it, its owner, and its marker files."""

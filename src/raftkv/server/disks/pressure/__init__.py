@@ -1,0 +1,1 @@
+"""Back pressure from full or slow disks."""

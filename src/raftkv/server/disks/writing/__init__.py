@@ -1,0 +1,1 @@
+"""Writing the log and the store without blocking the event loop."""
