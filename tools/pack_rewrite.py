@@ -22,7 +22,7 @@ COMPILED = {
     "raftkv/raft": "core log_view member_state messages outputs quorum settings roles/[a-z]*",
     "raftkv/replica": "appending applying effects forwarding inputs proposals reads step trimming views",
     "raftkv/replica/codecs": "batch commands peer_messages",
-    "raftkv/replica/state": "machine sessions",
+    "raftkv/replica/state": "local machine replicated sessions unflushed",
     "raftkv/server/consensus": "driver notifications",
     "raftkv/server/peers": "held_commit links peers",
     "raftkv/server/protocols": "bdp_pings deadlines grpc_calls http2_*",

@@ -78,19 +78,19 @@ class Entries:
 
     def _command(self, machine: Machine, term: Term) -> bytes:
         chance = self._chance
-        if self._is_standby and chance.random() < _STANDBY_SHARE[machine.standby.phase]:
+        if self._is_standby and chance.random() < _STANDBY_SHARE[machine.state.standby.phase]:
             return self._follow(machine)
         draw = chance.random()
         if draw < 0.45:
             command = self._keys(machine)
-            if machine.auth.enabled and chance.random() < 0.8:
-                revision = machine.auth.revision - chance.choice([0, 0, 0, 1])
+            if machine.state.auth.enabled and chance.random() < 0.8:
+                revision = machine.state.auth.revision - chance.choice([0, 0, 0, 1])
                 command = encode_as_user(chance.choice(NAMES), revision, command)
             return command
         if draw < 0.65:
             command = self._tree()
-            if machine.v2_auth.enabled and chance.random() < 0.8:
-                command = encode_v2_checked(machine.v2_auth.revision, command)
+            if machine.state.v2_auth.enabled and chance.random() < 0.8:
+                command = encode_v2_checked(machine.state.v2_auth.revision, command)
             return command
         if draw < 0.80:
             return self._lease(term)
@@ -105,7 +105,7 @@ class Entries:
 
     def _follow(self, machine: Machine) -> bytes:
         """A step that may come next, or another one."""
-        chance, state, kv = self._chance, machine.standby, machine.kv
+        chance, state, kv = self._chance, machine.state.standby, machine.state.kv
         op = chance.choice(_STANDBY_STEPS[Phase(state.phase)])
         command = StandbyCommand(op, state.number, is_forced=chance.random() < 0.8)
         if op in (StandbyOp.ROWS, StandbyOp.COMPLETE):
@@ -156,7 +156,7 @@ class Entries:
                 [m.RequestOp(request_delete_range=m.DeleteRangeRequest(key))],
             )
             return bytes((CommandKind.TXN,)) + encode(request) + self._twofold()
-        return encode_compact(max(machine.kv.revision - chance.randrange(30), 0))
+        return encode_compact(max(machine.state.kv.revision - chance.randrange(30), 0))
 
     def _replace(self, key: bytes, value: bytes) -> bytes:
         """Delete all keys from one on and put some of them: a key changes twice in one revision.
@@ -190,7 +190,7 @@ class Entries:
     def _guard(self, machine: Machine, key: bytes) -> m.Compare:
         chance = self._chance
         result = chance.choice(list(m.CompareResult))
-        revision = machine.kv.revision - chance.randrange(5)
+        revision = machine.state.kv.revision - chance.randrange(5)
         return chance.choice(
             [
                 m.Compare(result, m.CompareTarget.VERSION, key, version=chance.randrange(4)),
@@ -268,22 +268,22 @@ def hash_of(kv: KeyValueStore) -> int:
 
 def state_of(machine: Machine) -> dict[str, object]:
     """All that members have in common."""
-    tree, v2 = machine.tree, machine.v2_auth
+    tree, v2 = machine.state.tree, machine.state.v2_auth
     return {
-        "hash": hash_of(machine.kv),
-        "keys": machine.kv.index.live_count,
+        "hash": hash_of(machine.state.kv),
+        "keys": machine.state.kv.index.live_count,
         "chain": machine.chain,
-        "revision": machine.kv.revision,
-        "compact revision": machine.kv.compact_revision,
+        "revision": machine.state.kv.revision,
+        "compact revision": machine.state.kv.compact_revision,
         "v2 index": tree.index,
         "v2": repr(tree.get("/", recursive=True, is_sorted=True, now_ms=0)),
-        "standby": machine.standby,
-        "users": sorted(machine.auth.rows()),
+        "standby": machine.state.standby,
+        "users": sorted(machine.state.auth.rows()),
         "v2 users": (v2.enabled, v2.revision, v2.users, v2.roles),
-        "alarms": sorted(machine.alarms.active),
+        "alarms": sorted(machine.state.alarms.active),
         "leases": sorted(
             (one.lease_id, one.granted_s, one.remaining_s, one.is_ending, sorted(one.keys))
-            for one in machine.lessor.leases.values()
+            for one in machine.state.lessor.leases.values()
         ),
     }
 
@@ -292,6 +292,6 @@ def whole_state_of(machine: Machine) -> dict[str, object]:
     """Also the v2 events that clients may still ask for, which only real flushing keeps."""
     events = [
         event._replace(deleted_paths=tuple(sorted(event.deleted_paths)))
-        for event in machine.history_v2._events
+        for event in machine.local.history_v2._events
     ]
     return {**state_of(machine), "v2 events": events}

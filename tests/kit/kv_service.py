@@ -14,12 +14,12 @@ from raftkv.api.v3.reads import RangeReader
 
 
 def make_kv_service(machine, *, read=None, propose_all=None, status=None):
-    status = status or SimpleNamespace(term=1)
+    state, status = machine.state, status or SimpleNamespace(term=1)
     consensus = SimpleNamespace(cluster_id=1, member_id=1, status=status)
     consensus.read, consensus.propose_all = read, propose_all
-    headers, barrier = ResponseHeaders(consensus, machine), ReadBarrier(consensus, machine)
-    proposer = Proposer(consensus, machine, SimpleNamespace(mode=NORMAL), barrier, headers)
-    reader = RangeReader(consensus, machine, barrier, headers, Turns(None), None)
-    authorizer = Authorizer(consensus, machine, None, barrier, None)
+    headers, barrier = ResponseHeaders(consensus, state), ReadBarrier(consensus, state)
+    proposer = Proposer(consensus, state, SimpleNamespace(mode=NORMAL), barrier, headers)
+    reader = RangeReader(consensus, state, barrier, headers, Turns(None), None)
+    authorizer = Authorizer(consensus, state, None, barrier, None)
     limits = Limits(128, 1 << 20, 1 << 30)
-    return KVService(machine, proposer, reader, barrier, authorizer, None, limits)
+    return KVService(state, machine.local, proposer, reader, barrier, authorizer, None, limits)

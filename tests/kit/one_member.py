@@ -32,6 +32,7 @@ from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.api.wiring import Api, build_api
 from raftkv.replica.leases import LeaseAsks, Leases
 from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import Phase, StandbyState, find_write_refusal
 from raftkv.replication.standby import Standby
 from raftkv.server.consensus.subscribers import Subscribers
@@ -49,7 +50,7 @@ OBSERVE = b"/v3electionpb.Election/Observe"
 
 
 def new_machine() -> Machine:
-    return Machine(KeyValueStore(NoRows()), TreeV2())
+    return Machine(ReplicatedState(KeyValueStore(NoRows()), TreeV2()))
 
 
 @dataclass
@@ -145,7 +146,7 @@ class OneMember:
         self.now_ms = 1_000_000
         self.applied_index = Index(10)
         self.log_start = Index(0)
-        self.clock = Leases(lambda: self.machine.lessor, 1000, incarnation=1)
+        self.clock = Leases(lambda: self.machine.state.lessor, 1000, incarnation=1)
         self.clock.lead(3)
         self.passwords: Any = KnownPasswords(b"key", self.submit)
         self.is_history_shortened = False
@@ -161,7 +162,7 @@ class OneMember:
         """Called once before the next command is applied: what a race would do in between."""
         numbers = count(1)
         self.logins = SimpleLogins(
-            self, self.machine, lambda: self.now_ms, lambda: f"text{next(numbers)}"
+            self, self.machine.local.tokens, lambda: self.now_ms, lambda: f"text{next(numbers)}"
         )
 
     @property
@@ -169,6 +170,10 @@ class OneMember:
         return self
 
     consensus = backend = admission = status
+
+    @property
+    def replicated(self) -> ReplicatedState:
+        return self.machine.state
 
     @cached_property
     def scheduler(self) -> Scheduler:
@@ -187,7 +192,7 @@ class OneMember:
 
     def use_machine(self, machine: Machine) -> None:
         """Restart the services with another state."""
-        self.machine = self.logins.machine = machine
+        self.machine, self.logins.tokens = machine, machine.local.tokens
         vars(self).pop("api", None)
 
     def open_stream(self, path: bytes, stream: Any, caller: Caller) -> Any:
@@ -206,7 +211,11 @@ class OneMember:
     def subscribers(self) -> Subscribers:
         api = self.api
         return Subscribers(
-            self.machine, api.watch.streams, api.lock.observers, api.http.v2.keys.waits
+            self.machine.state,
+            self.machine.local,
+            api.watch.streams,
+            api.lock.observers,
+            api.http.v2.keys.waits,
         )
 
     @property
@@ -253,7 +262,7 @@ class OneMember:
 
     @property
     def state(self) -> StandbyState:
-        return self.machine.standby
+        return self.machine.state.standby
 
     def probe_full_disk(self) -> bool:
         return self.is_disk_full
@@ -261,7 +270,10 @@ class OneMember:
     @property
     def mode(self) -> Mode:
         mode = Mode.DISK_FULL if self.is_disk_full else Mode.NORMAL
-        if self.machine.kv.refusal is not None and self.machine.standby.phase == Phase.PRIMARY:
+        if (
+            self.machine.state.kv.refusal is not None
+            and self.machine.state.standby.phase == Phase.PRIMARY
+        ):
             return mode | Mode.AWAITING_COPY
         return mode | Mode.OVER_QUOTA if self.is_full else mode
 
@@ -290,8 +302,8 @@ class OneMember:
         waiter.ready()
 
     def when_compacted(self, done: Callable[[], None]) -> None:
-        while self.machine.kv.compactor.has_garbage:
-            self.machine.kv.compactor.prune(100)
+        while self.machine.state.kv.compactor.has_garbage:
+            self.machine.state.kv.compactor.prune(100)
         done()
 
     def trouble(self, member_id: MemberId) -> str:
@@ -349,12 +361,12 @@ class OneMember:
 
     def deliver(self) -> None:
         """Pass what was applied to those who watch, and what was put off along with it."""
-        while self.machine.hub.has_deliveries or self.later:
+        while self.machine.local.hub.has_deliveries or self.later:
             self.deliver_once()
 
     def deliver_once(self) -> None:
         """The same, without what follows from it."""
-        for delivery in self.machine.hub.take_deliveries():
+        for delivery in self.machine.local.hub.take_deliveries():
             for stream, watch_ids in delivery.receivers:
                 stream.deliver(delivery, watch_ids)  # type: ignore[attr-defined]
         self.run_later()

@@ -22,18 +22,22 @@ SPOOLS = (spool_file, spool_pages)
 
 def shown_of(machine: Machine) -> dict[str, object]:
     """All that clients can ask for, whichever way it came."""
-    auth = machine.auth
+    auth = machine.state.auth
     return {
-        "keys": hash_of(machine.kv),
-        "revision": machine.kv.revision,
-        "v2": repr(machine.tree.get("/", recursive=True, is_sorted=True, now_ms=0)),
+        "keys": hash_of(machine.state.kv),
+        "revision": machine.state.kv.revision,
+        "v2": repr(machine.state.tree.get("/", recursive=True, is_sorted=True, now_ms=0)),
         "users": {n: (u.password, u.roles, u.options) for n, u in auth.users.items()},
         "roles": auth.roles,
         "auth": (auth.enabled, auth.revision),
-        "v2 users": (machine.v2_auth.enabled, machine.v2_auth.users, machine.v2_auth.roles),
+        "v2 users": (
+            machine.state.v2_auth.enabled,
+            machine.state.v2_auth.users,
+            machine.state.v2_auth.roles,
+        ),
         "leases": {
             one.lease_id: (one.granted_s, one.remaining_s, sorted(one.keys))
-            for one in machine.lessor.leases.values()
+            for one in machine.state.lessor.leases.values()
         },
     }
 

@@ -24,6 +24,12 @@ SOURCES = sorted(
 )
 FILE_LINES_MAX = 700
 FUNCTION_LINES_MAX = 60
+PACKED_FUNCTIONS = {
+    "src/raftkv/api/wiring.py: build_api",
+    "src/raftkv/server/member.py: build_member",
+}
+"""Exempt from the formatter, which would take them over the limit. Each is one list of constructor calls,
+and its halves would have to pass most of the parts to each other."""
 BANNED_NAMES = re.compile(r"(^|_)(utils?|helpers?|managers?|common)(_|$|\.py$)")
 STANDARD_NAMES = {
     "operator",
@@ -149,6 +155,16 @@ def test_function_length() -> None:
         and code_lines(node, lines) > FUNCTION_LINES_MAX
     ]
     assert long == []
+
+
+def test_only_the_wiring_is_exempt_from_the_formatter() -> None:
+    packed = {
+        f"{name_of(path)}: {name}"
+        for path in SOURCES
+        for region in re.findall(r"# fmt: off(.*?)(?:# fmt: on|\Z)", path.read_text(), re.DOTALL)
+        for name in re.findall(r"\bdef (\w+)", region)
+    }
+    assert packed == PACKED_FUNCTIONS
 
 
 def test_no_shared_exception_is_raised() -> None:

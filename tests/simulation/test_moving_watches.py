@@ -18,7 +18,7 @@ from etcdwire.changes.rows import key_of
 from etcdwire.protobuf import decode, encode
 from raftkv.api import limits as api_limits
 from raftkv.api.access import Caller
-from raftkv.api.v3.watch import WatchStream
+from raftkv.api.v3.watch import Watches, WatchStream
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.store.compactor import Compactor
 from raftkv.store.mvcc import KeyValueStore, main_revision
@@ -43,7 +43,7 @@ class Client:
 
     def __init__(self, key: bytes, end: bytes, member: OneMember) -> None:
         self.key, self.end = key, end
-        self.next_revision = self.first = member.machine.kv.revision + 1
+        self.next_revision = self.first = member.machine.state.kv.revision + 1
         self.seen: list[Seen] = []
         self.notified = 0
         self.is_compacted = False
@@ -134,7 +134,7 @@ class World:
             end = self.chance.choice([b"", b"b"])
             command = bytes((CommandKind.DELETE_RANGE,)) + encode(m.DeleteRangeRequest(key, end))
         self.log.append(command)
-        kv = self.reference.machine.kv
+        kv = self.reference.machine.state.kv
         before = kv.revision
         self.reference.apply(command)
         for row_id, row in kv.history(before + 1):
@@ -142,11 +142,11 @@ class World:
             self.history.append((main_revision(row_id), key_of(row), kind))
 
     def compact(self) -> None:
-        revision = self.reference.machine.kv.revision
+        revision = self.reference.machine.state.kv.revision
         at = self.chance.randrange(max(revision - 10, 1), revision + 1)
         if self.clients and self.chance.random() < 0.8:  # just where somebody goes on
             at = self.chance.choice(self.clients).next_revision
-        if self.reference.machine.kv.compact_revision < at <= revision:
+        if self.reference.machine.state.kv.compact_revision < at <= revision:
             command = encode_compact(at)
             self.log.append(command)
             self.reference.apply(command)
@@ -162,10 +162,10 @@ class World:
         self.applied[number] = min(max(to, self.applied[number]), len(self.log))
         if self.clients and self.chance.random() < 0.2:  # a request that is handled in between
             self.chance.choice(self.clients).ask_progress()
-        for delivery in member.machine.hub.take_deliveries():
+        for delivery in member.machine.local.hub.take_deliveries():
             for stream, watch_ids in delivery.receivers:
                 stream.deliver(delivery, watch_ids)  # type: ignore[attr-defined]
-        for row_id in member.machine.kv.compactor.prune(self.chance.choice([2, 100])):
+        for row_id in member.machine.state.kv.compactor.prune(self.chance.choice([2, 100])):
             self.flushed[number].rows.pop(row_id, None)
 
     def take(self) -> None:
@@ -190,22 +190,21 @@ class World:
 
     def notify(self) -> None:
         for client in self.clients:
-            client.watch.notify_progress()
+            client.watch.watches.notify_progress()
 
     def jump(self) -> None:
         """A member installs a snapshot of one that is ahead."""
         source, target = self.chance.sample(range(MEMBERS), 2)
         if self.applied[source] <= self.applied[target]:
             return
-        kv, machine = self.members[source].machine.kv, self.members[target].machine
+        kv, machine = self.members[source].machine.state.kv, self.members[target].machine
         rows = DictRows()
         rows.rows.update(kv.history(0))
-        seen = machine.kv.revision
-        machine.kv = KeyValueStore.load(rows, kv.revision, kv.compact_revision)
-        machine.hub._row_of = machine.kv.rows.get
+        seen = machine.state.kv.revision
+        machine.state.kv = KeyValueStore.load(rows, kv.revision, kv.compact_revision)
         self.flushed[target] = rows
         self.applied[target] = self.applied[source]
-        for watcher in machine.hub.take_all(seen):
+        for watcher in machine.local.hub.take_all(seen):
             watcher.stream.catch_up_later(watcher)  # type: ignore[attr-defined]
 
     def check(self) -> None:
@@ -252,7 +251,11 @@ def _forget_tombstones(self: Compactor, steps_max: int) -> list[int]:
 
 _prune = Compactor.prune
 _MUTANTS: dict[str, tuple[type, str, object]] = {
-    "a lagging member notifies": (WatchStream, "_is_up_to_date", lambda self, w: not self._places),
+    "a lagging member notifies": (
+        Watches,
+        "_is_up_to_date",
+        lambda self, w: not self.lagging.places,
+    ),
     "a notification overtakes events": (WatchHub, "has_deliveries", False),
     "deletions at the compacted revision go": (Compactor, "prune", _forget_tombstones),
 }

@@ -69,7 +69,7 @@ def enter(member: Restorable, lease_id: int) -> Candidate:
     steps = enter_queue(key, None, lease_id)
     with suppress(StopIteration):
         steps.send(member.ask(next(steps)))
-    row = member.machine.kv.latest(key)
+    row = member.machine.state.kv.latest(key)
     assert row is not None
     return Candidate(lease_id, key, decode(m.KeyValue, row).create_revision)
 

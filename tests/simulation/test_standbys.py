@@ -105,7 +105,7 @@ class Primary:
         machine.apply(self.reference.applied_index, self.reference.term, [command], False)
 
     def compact(self, wanted: int) -> None:
-        kv = self.reference.machine.kv
+        kv = self.reference.machine.state.kv
         at = self.chance.choice(
             [wanted, self.chance.randrange(max(kv.revision - 10, 1), kv.revision + 1)]
         )
@@ -118,7 +118,7 @@ class Primary:
             member.apply(command)
         self.applied[number] = min(max(to, self.applied[number]), len(self.log))
         member.deliver_once()
-        kv = member.machine.kv
+        kv = member.machine.state.kv
         kv.compactor.revision += not self.keeps_deletions
         kv.compactor.prune(self.chance.choice([2, 100]))
         kv.compactor.revision -= not self.keeps_deletions
@@ -154,11 +154,11 @@ class Reader:
         self.session, self.is_lost = None, False
         if self.sent:
             return  # the thread waits for them, or for their loss
-        kv, state = world.machine.kv, world.machine.standby
+        kv, state = world.machine.state.kv, world.machine.state.standby
         is_whole = state.phase == Phase.FOLLOWING and kv.revision > kv.compact_revision
         rows = list(kv.history(kv.revision)) if is_whole else []
         position = ReplicaPosition(decode(StandbyState, encode(state)), kv.revision, rows)
-        revision = primary.reference.machine.kv.revision
+        revision = primary.reference.machine.state.kv.revision
         header = m.ResponseHeader(primary.cluster_id, revision=revision)
         try:
             made = ReplicationSession(position, header)
@@ -184,7 +184,7 @@ class Reader:
         number = primary.chance.randrange(MEMBERS)
         primary.advance(number, len(primary.log))  # it answered the linearizable read
         member = primary.members[number]
-        kv = member.machine.kv
+        kv = member.machine.state.kv
         self.open(kv.revision, member)
         member.deliver()
         self.has_backlog = True
@@ -192,7 +192,7 @@ class Reader:
         encode_number = schema.encode_number
         begin = StandbyCommand(StandbyOp.BEGIN, source_id=primary.cluster_id)
         world.apply(encode_standby(begin))
-        copy = Copy(world.machine.standby.number, primary.cluster_id, self.sent.append)
+        copy = Copy(world.machine.state.standby.number, primary.cluster_id, self.sent.append)
         copy.append_rows(Table.ROWS, rows)
         copy.write_rows([
             (Table.META, schema.META_REVISION, encode_number(kv.revision)),
@@ -249,7 +249,7 @@ class World:
 
     def compact(self) -> None:
         """Also just where the standby goes on."""
-        self.primary.compact(self.machine.kv.revision + 1)
+        self.primary.compact(self.machine.state.kv.revision + 1)
 
     def land(self) -> None:
         """The next command of one of the leaders is applied, or was lost."""
@@ -271,24 +271,24 @@ class World:
     def apply(self, data: bytes) -> object:
         command = decode(StandbyCommand, data[1:])
         self.copies_count += command.op == StandbyOp.COMPLETE
-        if self.machine.standby.phase == Phase.FOLLOWING:
+        if self.machine.state.standby.phase == Phase.FOLLOWING:
             self.change(command)
         self.index += 1
         log = (self.index, 1, [encode_standby(command)], False)
-        self.machine.stranded = None
+        self.machine.local.must_end_watches = False
         result = self.machine.apply(*log)[0]  # type: ignore[arg-type]
         if command.op == StandbyOp.COMPLETE and isinstance(result, tuple):
-            leases = self.machine.lessor.leases.values()  # these snapshots list none
+            leases = self.machine.state.lessor.leases.values()  # these snapshots list none
             assert all(lease.keys for lease in leases), "an old row brought its lease back"
         return result
 
     def check(self) -> None:
         """What can be read was true once, as a whole."""
-        kv = self.machine.kv
-        if self.machine.standby.phase != Phase.FOLLOWING or kv.revision == 1:
+        kv = self.machine.state.kv
+        if self.machine.state.standby.phase != Phase.FOLLOWING or kv.revision == 1:
             return
         shown = state_at(kv, 0)
-        histories = [machine.kv for machine in self.primary.histories]
+        histories = [machine.state.kv for machine in self.primary.histories]
         assert any(
             kv.revision <= history.revision and shown == state_at(history, kv.revision)
             for history in histories
@@ -300,7 +300,7 @@ class World:
         for _ in range(24):
             copies.append(self.copies_count)
             primary.do(bytes((CommandKind.PUT,)) + encode(m.PutRequest(b"now")))
-            primary.do(encode_compact(primary.reference.machine.kv.revision))
+            primary.do(encode_compact(primary.reference.machine.state.kv.revision))
             for number in range(MEMBERS):
                 primary.advance(number, len(primary.log))
             self.read()
@@ -310,7 +310,7 @@ class World:
     def settle(self) -> None:
         """Nothing fails any more."""
         self.chance.random = lambda: 1.0  # type: ignore[method-assign]
-        primary, wanted = self.primary, self.primary.reference.machine.kv
+        primary, wanted = self.primary, self.primary.reference.machine.state.kv
         self.former.clear()
         self.hurry()
         for _ in range(40):
@@ -321,13 +321,13 @@ class World:
                 self.land()
         compact = StandbyCommand(
             StandbyOp.ROWS,
-            self.machine.standby.number,
+            self.machine.state.standby.number,
             compact_revision=wanted.compact_revision,
         )
         self.apply(encode_standby(compact))
-        assert self.machine.standby.phase == Phase.FOLLOWING
-        assert self.machine.kv.revision == wanted.revision
-        assert hash_of(self.machine.kv) == hash_of(wanted)
+        assert self.machine.state.standby.phase == Phase.FOLLOWING
+        assert self.machine.state.kv.revision == wanted.revision
+        assert hash_of(self.machine.state.kv) == hash_of(wanted)
 
 
 def test_a_standby_shows_what_was_true_and_ends_up_equal() -> None:

@@ -20,7 +20,7 @@ from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from raftkv.api import limits as api_limits
 from raftkv.api.access import Caller
-from raftkv.api.v3.watch import EncodedEvents, WatchStream
+from raftkv.api.v3.watch import EncodedEvents, Watches, WatchStream
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import REVISION_END, KeyValueStore
@@ -113,7 +113,7 @@ class World:
 
     def change(self) -> None:
         key = b"%c%d" % (self.chance.choice(b"abc"), self.chance.randrange(4))
-        kv = self.host.machine.kv
+        kv = self.host.machine.state.kv
         before = decode(m.KeyValue, row).value if (row := kv.latest(key)) else None
         if self.chance.random() < 0.8:
             put = m.PutRequest(key, self.chance.randbytes(self.chance.choice([1, 200])))
@@ -126,9 +126,9 @@ class World:
                 self.history.append(Seen(kv.revision, key, m.EventType.DELETE, before))
 
     def deliver(self) -> None:
-        for delivery in self.host.machine.hub.take_deliveries():
+        for delivery in self.host.machine.local.hub.take_deliveries():
             for stream, watch_ids in delivery.receivers:
-                assert isinstance(stream, WatchStream)
+                assert isinstance(stream, Watches)
                 stream.deliver(delivery, watch_ids)
 
     def take(self) -> None:
@@ -138,7 +138,7 @@ class World:
     def loop(self) -> None:
         self.host.run_later()
         steps = [*self.host.later, *self.host.catch_ups._steps]
-        reading = [step for step in steps if getattr(step, "__name__", "") != "_remove_watchers"]
+        reading = [step for step in steps if getattr(step, "__name__", "") != "close"]
         streams = [getattr(step, "__self__", None) for step in reading]
         assert len(streams) == len(set(streams)), "a stream reads history twice in one turn"
 
@@ -149,7 +149,7 @@ class World:
             watch = WatchStream(self.host.api.watch, stream, Caller())  # type: ignore[arg-type]
             self.clients.append(Client(stream, watch))
         client = chance.choice(self.clients)
-        kv = self.host.machine.kv
+        kv = self.host.machine.state.kv
         oldest = max(kv.compact_revision, 2)
         first = chance.choice([0, oldest, max(kv.revision - 20, oldest), kv.revision + ahead])
         if chance.random() < 0.1:
@@ -192,7 +192,7 @@ class World:
 
     def compact(self) -> None:
         """Now and then so much that a watch which is behind has to end."""
-        kv = self.host.machine.kv
+        kv = self.host.machine.state.kv
         revision = kv.revision - self.chance.choice([0, 50, 200, 200, 200])
         if revision > kv.compact_revision:
             self.host.apply(encode_compact(revision))
@@ -204,21 +204,20 @@ class World:
             return
         self.create(ahead=20)
         machine = self.host.machine
-        seen = machine.kv.revision
-        self.flushed = _View(dict(machine.kv.history(0)))
-        other = KeyValueStore.load(self.flushed, seen, machine.kv.compact_revision)
-        machine.kv = other
-        machine.hub._row_of = other.rows.get
+        seen = machine.state.kv.revision
+        self.flushed = _View(dict(machine.state.kv.history(0)))
+        other = KeyValueStore.load(self.flushed, seen, machine.state.kv.compact_revision)
+        machine.state.kv = other
         for _ in range(self.chance.choice([0, 1, 10, 30])):
             self.write_unseen()
-        for watcher in machine.hub.take_all(seen):
+        for watcher in machine.local.hub.take_all(seen):
             assert isinstance(watcher, Watcher)
             stream = watcher.stream
-            assert isinstance(stream, WatchStream)
+            assert isinstance(stream, Watches)
             stream.catch_up_later(watcher)
 
     def write_unseen(self) -> None:
-        hub = self.host.machine.hub
+        hub = self.host.machine.local.hub
         watchers_count, hub.watchers_count = hub.watchers_count, 0
         self.write()
         hub.watchers_count = watchers_count
@@ -263,7 +262,7 @@ class World:
         revision = event.kv.mod_revision
         previous = event.prev_kv.value if event.prev_kv is not None else None
         if previous is None and (
-            not watch.request.prev_kv or revision <= self.host.machine.kv.compact_revision
+            not watch.request.prev_kv or revision <= self.host.machine.state.kv.compact_revision
         ):
             at = bisect_left(self.history, revision, key=attrgetter("revision"))
             previous = self.history[at].previous
@@ -366,9 +365,9 @@ def test_events_from_before_a_future_revision_are_found(monkeypatch: pytest.Monk
 
 
 def test_an_event_that_overtakes_those_that_wait_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    deliver = WatchStream.deliver
+    deliver = Watches.deliver
 
-    def send_at_once(self: WatchStream, delivery: Delivery, watch_ids: list[int]) -> None:
+    def send_at_once(self: Watches, delivery: Delivery, watch_ids: list[int]) -> None:
         if watch_ids == [0] and len(delivery.events) == 1:
             answers = EncodedEvents(
                 self._service.headers, delivery.interest, delivery.revision, delivery.events
@@ -377,7 +376,7 @@ def test_an_event_that_overtakes_those_that_wait_is_found(monkeypatch: pytest.Mo
         else:
             deliver(self, delivery, watch_ids)
 
-    monkeypatch.setattr(WatchStream, "deliver", send_at_once)
+    monkeypatch.setattr(Watches, "deliver", send_at_once)
     assert is_found()
 
 

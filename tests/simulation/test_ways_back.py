@@ -28,6 +28,7 @@ from raftkv.lease.clock import LeaseClock
 from raftkv.lease.lessor import Lessor
 from raftkv.replica.codecs.commands import CommandKind, encode_grant, encode_lease_expire
 from raftkv.replica.leases import Leases
+from raftkv.replica.state import standby_commands
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import (
     FollowedLease,
@@ -159,7 +160,7 @@ class World:
         entry = (Index(len(self.log) + 1), self.term, commands)
         self.log.append(entry)
         self.member.apply(entry)
-        self.model.follow(self.member.machine.kv)
+        self.model.follow(self.member.machine.state.kv)
 
     def write(self) -> None:
         self.term = Term(self.term + (self.chance.random() < 0.02))
@@ -184,19 +185,19 @@ class World:
     def lead(self) -> None:
         """Whatever a former leader began to end is ended by the next one."""
         machine = self.member.machine
-        if self.chance.random() < 0.5 and 5 not in machine.lessor.leases:
+        if self.chance.random() < 0.5 and 5 not in machine.state.lessor.leases:
             puts = [m.RequestOp(request_put=m.PutRequest(key, b"v", 5)) for key in KEYS]
             txn = bytes((CommandKind.TXN,)) + encode(m.TxnRequest(success=puts))
             self.apply([encode_grant(5, 60), txn, encode_lease_expire(self.term, [5])])
-        ending = {i for i, lease in machine.lessor.leases.items() if lease.is_ending}
+        ending = {i for i, lease in machine.state.lessor.leases.items() if lease.is_ending}
         self.term = Term(self.term + 1)
-        leases = Leases(lambda: machine.lessor, 1000, 1)
+        leases = Leases(lambda: machine.state.lessor, 1000, 1)
         leases.lead(self.term)
         for tick in range(1, 300):
             for command in leases.tick(tick * 100):
                 if command[0] == CommandKind.LEASE_EXPIRE:
                     self.apply([command])
-        assert not ending & machine.lessor.leases.keys(), "what was expired lives on"
+        assert not ending & machine.state.lessor.leases.keys(), "what was expired lives on"
 
     # --- reads ------------------------------------------------------------------------------
 
@@ -209,14 +210,14 @@ class World:
             request.sort_target = chance.choice(list(m.SortTarget))
             request.sort_order = chance.choice(list(m.SortOrder))
         if chance.random() < 0.1:
-            request.min_mod_revision = self.member.machine.kv.revision - 5
+            request.min_mod_revision = self.member.machine.state.kv.revision - 5
         request.keys_only = chance.random() < 0.1
         request.count_only = chance.random() < 0.1
         return request
 
     def read(self) -> None:
         """One that was asked before, or another one; now or in the past."""
-        chance, kv = self.chance, self.member.machine.kv
+        chance, kv = self.chance, self.member.machine.state.kv
         self.host.use_machine(self.member.machine)
         if chance.random() < 0.3:
             self.asked[chance.randrange(len(self.asked))] = self.new_question()
@@ -335,7 +336,7 @@ class World:
 
     def follow(self) -> None:
         """A standby is copied, or learns what came since."""
-        ours, theirs = self.member.machine, self.standby.machine
+        ours, theirs = self.member.machine.state, self.standby.machine.state
         is_new = theirs.standby.phase != Phase.FOLLOWING or self.chance.random() < 0.1
         if is_new or ours.kv.compact_revision > theirs.kv.revision:
             begin = StandbyCommand(StandbyOp.BEGIN, source_id=1)
@@ -374,10 +375,13 @@ class World:
         self.standby_log.append(entry)
         (result,) = self.standby.apply(entry)
         assert isinstance(result, tuple), result
-        self.standby.machine.stranded = None
+        self.standby.machine.local.must_end_watches = False
         if self.chance.random() < 0.3:
             self.run_for_a_while(self.standby, [0.02, 0.5])
-        if self.chance.random() < 0.1 and self.standby.machine.standby.phase == Phase.COPYING:
+        if (
+            self.chance.random() < 0.1
+            and self.standby.machine.state.standby.phase == Phase.COPYING
+        ):
             self.save_incomplete()
 
     def save_incomplete(self) -> None:
@@ -388,7 +392,7 @@ class World:
         assert not file.exists()
 
     def check_standby(self) -> None:
-        ours, theirs = self.member.machine, self.standby.machine
+        ours, theirs = self.member.machine.state, self.standby.machine.state
         assert hash_of(theirs.kv) == hash_of(ours.kv), "standby"
         assert dict(theirs.auth.rows()) == dict(ours.auth.rows())
         assert theirs.lessor.leases.keys() == ours.lessor.leases.keys()
@@ -402,8 +406,8 @@ class World:
 def kept_by_snapshots(machine: Machine) -> dict[str, object]:
     """Not alarms, how much is left of a lease that ends, and what only we note of users."""
     state = whole_state_of(machine)
-    state["users"] = etcd_form.export_auth(machine.auth)
-    leases = machine.lessor.leases.values()
+    state["users"] = etcd_form.export_auth(machine.state.auth)
+    leases = machine.state.lessor.leases.values()
     state["leases"] = sorted((one.lease_id, one.granted_s, sorted(one.keys)) for one in leases)
     return {
         name: state[name]
@@ -442,11 +446,11 @@ def _count_round(self: KeyValueStore, _: int) -> range:
     return range(row_id, row_id + 1)
 
 
-def _use_users(self: Machine, rows: list[tuple[bytes, bytes]]) -> None:
-    before = dict(self.auth.rows())
+def _replace_users(machine: Machine, rows: list[tuple[bytes, bytes]]) -> None:
+    before = dict(machine.state.auth.rows())
     if before != dict(rows):
-        self.auth = AuthState.load(rows)
-        self.auth.writes = {**dict.fromkeys(before), **dict(rows)}
+        machine.state.auth = AuthState.load(rows)
+        machine.state.auth.writes = {**dict.fromkeys(before), **dict(rows)}
 
 
 def _start(self: LeaseClock, lessor: Lessor, extra_ms: int) -> None:
@@ -468,7 +472,7 @@ _MUTANTS: dict[str, tuple[int, object, str, object]] = {
     "a revision has more changes than it can count": (
         0, KeyValueStore, "_new_deletion_ids", _count_round,
     ),
-    "users that were deleted come back": (4, Machine, "use_users", _use_users),
+    "users that were deleted come back": (4, standby_commands, "_replace_users", _replace_users),
     "a lease that was ending lives on": (0, LeaseClock, "start", _start),
     "a key is looked for in its own length": (0, etcd_form, "_key_alone", _key_alone),
 }  # fmt: skip

@@ -13,21 +13,21 @@ from raftkv.api.freshness import Freshness
 from raftkv.api.interfaces import Consensus
 from raftkv.api.waiters import OnReady, as_error
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import find_read_refusal
 
 HISTORY_AGE_S: Final = 2.0
 """How long a read round confirms a member's history. The next round starts after half of it."""
 
 
-def find_stale_refusal(machine: Machine) -> ApiError | None:
+def find_stale_refusal(state: ReplicatedState) -> ApiError | None:
     """Return an error if no barrier makes the keys current: the cluster awaits a copy or has retired."""
-    return machine.kv.refusal or find_read_refusal(machine.standby)
+    return state.kv.refusal or find_read_refusal(state.standby)
 
 
-def is_unidentified(machine: Machine, call: Call) -> bool:
+def is_unidentified(state: ReplicatedState, call: Call) -> bool:
     """Whether auth was enabled after the call arrived, so that nobody has checked its caller."""
-    return machine.is_guarded and machine.auth.enabled and call.identity is None
+    return state.is_guarded and state.auth.enabled and call.identity is None
 
 
 def _begin_change(proceed: Callable[[], None], call: Call) -> None:
@@ -38,8 +38,8 @@ def _begin_change(proceed: Callable[[], None], call: Call) -> None:
 class ReadBarrier:
     """Makes reads linearizable. All waiters of one turn share a read round."""
 
-    def __init__(self, consensus: Consensus, machine: Machine) -> None:
-        self._consensus, self._machine = consensus, machine
+    def __init__(self, consensus: Consensus, state: ReplicatedState) -> None:
+        self._consensus, self._state = consensus, state
         self.freshness = Freshness(consensus.read)
 
     def wait(self, proceed: Callable[[], None], fail: Callable[[ApiError], None]) -> None:
@@ -58,8 +58,8 @@ class ReadBarrier:
 
     def _respond(self, call: Call, respond: Callable[[Call], None]) -> None:
         identity = call.identity
-        is_outdated = identity is not None and identity.is_outdated(self._machine.auth)
-        if is_outdated or is_unidentified(self._machine, call):
+        is_outdated = identity is not None and identity.is_outdated(self._state.auth)
+        if is_outdated or is_unidentified(self._state, call):
             call.fail(AUTH_OLD_REVISION)
             return
         try:

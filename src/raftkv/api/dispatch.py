@@ -30,7 +30,7 @@ from raftkv.api.services import Barrier, Streamed, Unary
 from raftkv.api.settings import Limits
 from raftkv.api.turns import Turns
 from raftkv.api.v3.snapshot import SnapshotStream
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.values import NO_MEMBER
 
 DEADLINE_EXCEEDED: Final = ApiError(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
@@ -70,7 +70,7 @@ class Dispatcher:
     services: Mapping[str, object]
     """By gRPC name."""
     consensus: Consensus
-    machine: Machine
+    state: ReplicatedState
     authorizer: Authorizer
     auditor: Auditor
     barrier: ReadBarrier
@@ -100,7 +100,7 @@ class Dispatcher:
         if self.consensus.leader_id == NO_MEMBER and _requires_leader(metadata):
             for call, _, _ in batch:
                 call.fail(NO_LEADER)
-        elif self.machine.auth.enabled:
+        elif self.state.auth.enabled:
             caller = caller_of(metadata, client.common_name)
             self.authorizer.admit_batch(caller, method.level, batch, partial(self._handle, method))
         else:
@@ -133,7 +133,7 @@ class Dispatcher:
             self.barrier.read(call, handle)
 
     def _handle_if_current(self, method: Unary, message: bytes, call: Call) -> None:
-        if method.barrier is Barrier.KEYS and (refusal := find_stale_refusal(self.machine)):
+        if method.barrier is Barrier.KEYS and (refusal := find_stale_refusal(self.state)):
             call.fail(refusal)
         else:
             method.handler(self.services[method.service], call, message)

@@ -10,8 +10,9 @@ from etcdwire.data_classes import changeable
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError, Code
 from raftkv.api.interfaces import Consensus
 from raftkv.api.waiters import OnResult, as_error
+from raftkv.auth.tokens import SimpleTokens
 from raftkv.replica.codecs.commands import encode_login
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 
 if TYPE_CHECKING:  # it loads ``cryptography``, which most members do not need
     from raftkv.auth.jwt import JwtTokens
@@ -38,17 +39,17 @@ class SimpleLogins:
     """``--auth-token simple``: a random text, made known to all members through the log."""
 
     consensus: Consensus
-    machine: Machine
+    tokens: SimpleTokens
     monotonic_ms: Callable[[], int]
     new_text: Callable[[], str]
 
     def user_of(self, token: str) -> str | None:
-        return self.machine.tokens.user_of(token, self.monotonic_ms())
+        return self.tokens.user_of(token, self.monotonic_ms())
 
     def issue(self, name: str, credential_revision: int, answer: Callable[[object], None]) -> None:
         if self.consensus.withdrawal:  # the token is valid only here
             token = f"{self.new_text()}.{self.consensus.status.applied_index}"
-            self.machine.tokens.assign(token, name)
+            self.tokens.assign(token, name)
             answer(token)
             return
         command = encode_login(name, credential_revision, self.new_text())
@@ -66,7 +67,7 @@ class JwtLogins:
     in use. So a token also names the password.
     """
 
-    machine: Machine
+    state: ReplicatedState
     signer: JwtTokens
     now_s: Callable[[], float]
 
@@ -75,7 +76,7 @@ class JwtLogins:
         if claims is None:
             return None
         name, revision, credential = claims
-        user = self.machine.auth.users.get(name)
+        user = self.state.auth.users.get(name)
         if user is None or user.credential_revision > revision:
             return None
         if credential and credential != _name_credential(user.password):
@@ -86,7 +87,7 @@ class JwtLogins:
         if not self.signer.can_sign:
             answer(NO_PRIVATE_KEY)
             return
-        auth = self.machine.auth
+        auth = self.state.auth
         user = auth.users.get(name)
         if user is None or user.credential_revision != credential_revision:
             answer(AUTH_OLD_REVISION)

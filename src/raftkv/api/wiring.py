@@ -66,6 +66,7 @@ class Api:
     standby: StandbyService
 
 
+# Formatted, this would exceed the length limit: see PACKED_FUNCTIONS in tests/rules/test_tidy.py.
 # fmt: off
 def build_api(
     *, settings: ApiSettings, consensus: Consensus, machine: Machine, backend: Backend,
@@ -75,26 +76,27 @@ def build_api(
     now_ms: Callable[[], int], new_lease_id: Callable[[], int],
 ) -> Api:
     limits, name, cost = settings.limits, settings.name, settings.bcrypt_cost
-    headers = ResponseHeaders(consensus, machine)
-    barrier = ReadBarrier(consensus, machine)
-    proposer = Proposer(consensus, machine, admission, barrier, headers)
-    authorizer = Authorizer(consensus, machine, logins, barrier, scheduler)
-    auditor = Auditor(machine, logins, barrier, limits, audit)
+    state, local = machine.state, machine.local
+    headers = ResponseHeaders(consensus, state)
+    barrier = ReadBarrier(consensus, state)
+    proposer = Proposer(consensus, state, admission, barrier, headers)
+    authorizer = Authorizer(consensus, state, logins, barrier, scheduler)
+    auditor = Auditor(state, logins, barrier, limits, audit)
 
-    large = LargeRanges(machine, headers, scheduler)
-    reader = RangeReader(consensus, machine, barrier, headers, scheduler.turns, large)
-    kv = KVService(machine, proposer, reader, barrier, authorizer, backend, limits)
-    watch = WatchService(machine, barrier, authorizer, headers, scheduler)
-    lease = LeaseService(consensus, machine, proposer, barrier, authorizer, headers, standby,
+    large = LargeRanges(state, headers, scheduler)
+    reader = RangeReader(consensus, state, barrier, headers, scheduler.turns, large)
+    kv = KVService(state, local, proposer, reader, barrier, authorizer, backend, limits)
+    watch = WatchService(state, local.hub, barrier, authorizer, headers, scheduler)
+    lease = LeaseService(consensus, state, proposer, barrier, authorizer, headers, standby,
                          settings.lease_ttl_min_s, new_lease_id)
     changes = AuthChanges(proposer, scheduler)
-    auth = AuthService(consensus, machine, changes, barrier, headers, logins, passwords,
+    auth = AuthService(consensus, state, changes, barrier, headers, logins, passwords,
                        scheduler, cost)
     cluster = ClusterService(consensus, barrier, headers, peers, settings, now_ms)
-    maintenance = MaintenanceService(consensus, machine, backend, proposer, barrier, authorizer,
+    maintenance = MaintenanceService(consensus, state, backend, proposer, barrier, authorizer,
                                      headers, standby, scheduler, limits)
-    lock = LockService(kv, lease, consensus, machine, barrier, authorizer, headers, scheduler, now_ms)
-    standby_service = StandbyService(consensus, machine, proposer, barrier, headers, standby,
+    lock = LockService(kv, lease, consensus, state, local.hub, barrier, authorizer, headers, scheduler, now_ms)
+    standby_service = StandbyService(consensus, state, local, proposer, barrier, headers, standby,
                                      admission, scheduler, name)
     services = {
         "etcdserverpb.KV": kv,
@@ -106,26 +108,26 @@ def build_api(
         "v3lockpb.Lock": lock,
         "v3electionpb.Election": lock,
         "raftkv.Standby": standby_service,
-        "raftkv.Usage": UsageService(machine, headers, auditor, scheduler, samples, audit_search, name),
+        "raftkv.Usage": UsageService(state, headers, auditor, scheduler, samples, audit_search, name),
         "grpc.health.v1.Health": None,  # it has no state
     }
-    dispatcher = Dispatcher(services, consensus, machine, authorizer, auditor, barrier,
+    dispatcher = Dispatcher(services, consensus, state, authorizer, auditor, barrier,
                             scheduler.turns, limits, metrics.methods)
 
-    access = V2Access(consensus, machine, proposer, barrier, authorizer, passwords)
+    access = V2Access(consensus, state, proposer, barrier, authorizer, passwords)
     v2 = V2Router(
-        machine, access, auditor,
-        V2KeysService(consensus, machine, access, admission, now_ms),
+        state, access, auditor,
+        V2KeysService(consensus, state, local, access, admission, now_ms),
         V2MembersService(consensus, cluster, access, backend),
-        V2AuthService(consensus, machine, access, proposer, scheduler, cost),
-        V2StatsService(consensus, machine, metrics, name),
+        V2AuthService(consensus, state, access, proposer, scheduler, cost),
+        V2StatsService(consensus, local, metrics, name),
     )
     http = HttpRouter(
         v2,
         Gateway(dispatcher, scheduler, limits),
-        Dashboard(consensus, machine, metrics, backend, peers, authorizer, scheduler, samples, settings),
-        HealthChecks(consensus, machine, admission, standby, metrics),
-        MetricSources(metrics, consensus, machine, backend, quota, standby, peers, watch, limits),
+        Dashboard(consensus, state, local, metrics, backend, peers, authorizer, scheduler, samples, settings),
+        HealthChecks(consensus, state, admission, standby, metrics),
+        MetricSources(metrics, consensus, state, local, machine.unflushed, backend, quota, standby, peers, watch, limits),
         settings, consensus.cluster_id,
     )
     return Api(dispatcher, http, barrier, auditor, watch, lock, standby_service)

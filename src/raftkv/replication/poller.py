@@ -275,7 +275,9 @@ class MetadataPoller:
         if not self._is_etcd or not may_withhold_deletions(source.client):
             return True
         # ``here`` was read before the primary was asked, which may have compacted again since.
-        has_arrived = revision <= ask_loop(self._target, lambda: self._target.machine.kv.revision)
+        has_arrived = revision <= ask_loop(
+            self._target, lambda: self._target.replicated.kv.revision
+        )
         theirs = source.count_keys(revision) if has_arrived else None
         if theirs is None:
             return False
@@ -349,7 +351,7 @@ class MetadataPoller:
         self._is_etcd = status is None
         # This cluster took over at that revision before. A third one, with the same ID, may have since.
         may_be_spent = header.revision == here.position.state.promoted_at
-        urls, own = list_client_urls(self._target), self._target.machine.standby
+        urls, own = list_client_urls(self._target), self._target.replicated.standby
         is_for_us = status is not None and is_successor(urls, status.other)
         if status is None or status.phase != "retired":
             self.replication.send(State.retired_for_us, 0)  # force may have let it go on
@@ -412,7 +414,7 @@ class MetadataPoller:
         if may_end and etcd_stop.end_alarms(client, ours):
             _LOG.warning(GIVEN_UP)
         others = [alarm for alarm in alarms if alarm.kind == etcd_stop.KIND and alarm not in ours]
-        has_tried = may_end and self._target.machine.standby.token
+        has_tried = may_end and self._target.replicated.standby.token
         if has_tried and any(etcd_stop.is_mark_of_id(one.member_id, cluster_id) for one in others):
             self._report_stop(PERHAPS_OWN)
         elif any(is_stop_mark(stop.member_id) for stop in others):
@@ -422,15 +424,15 @@ class MetadataPoller:
 
     def _may_end_stops(self) -> bool:
         """Not once it was stopped: its member may lead again, and it hears of no switch begun since."""
-        is_following = self._target.machine.standby.phase == Phase.FOLLOWING
+        is_following = self._target.replicated.standby.phase == Phase.FOLLOWING
         is_switching = self.replication.state.stage is Stage.SWITCHING
         return is_following and not (is_switching or self.replication.stopped.is_set())
 
     def _read_here(self) -> _Local:
-        machine = self._target.machine
-        leases = {i: lease.granted_s for i, lease in machine.lessor.leases.items()}
-        position = ReplicaPosition(copy(machine.standby), machine.kv.revision)
-        auth, compacted = AuthState.load(machine.auth.rows()), machine.kv.compact_revision
+        replicated = self._target.replicated
+        leases = {i: lease.granted_s for i, lease in replicated.lessor.leases.items()}
+        position = ReplicaPosition(copy(replicated.standby), replicated.kv.revision)
+        auth, compacted = AuthState.load(replicated.auth.rows()), replicated.kv.compact_revision
         return _Local(
             self._target.consensus.term, position.state.number, position, compacted, leases, auth
         )

@@ -146,7 +146,7 @@ class Promotion:
         """How the primary takes writes again; empty unless this attempt may have stopped it."""
         self._term = target.consensus.term
         """A later leader, which may be this member again, lets the primary go on."""
-        self._number = target.machine.standby.number
+        self._number = target.replicated.standby.number
 
     def run(self) -> None:
         """Try, and tell what came of it."""
@@ -179,7 +179,7 @@ class Promotion:
         if not self._has_taken_over():
             text = f"raftkv: not promoted{primary}: {problem}"
             return RequestError(Code.FAILED_PRECONDITION, text)
-        revision = self._target.machine.standby.promoted_at
+        revision = self._target.replicated.standby.promoted_at
         text = f"raftkv: {PROMOTED_ALREADY.format(revision)}"
         if not 0 < self._replication.state.retired_revision <= revision:
             return RequestError(Code.FAILED_PRECONDITION, f"{text}, perhaps by force{primary}")
@@ -238,7 +238,7 @@ class Promotion:
     def _switch(self) -> float:
         self._prepare()
         confirm_leadership(self._target)  # a former leader's token is here then
-        self._note(token=self._target.machine.standby.token or self._target.new_id())
+        self._note(token=self._target.replicated.standby.token or self._target.new_id())
         self._replication.send(State.promotion_reached, Stage.SWITCHING)
         began_s = time.monotonic()
         primary = self._stop_primary()
@@ -343,7 +343,7 @@ class Promotion:
             try:
                 self._catch_up(revision, deadline)
             except NotAppliedError:
-                behind = revision - self._target.machine.kv.revision
+                behind = revision - self._target.replicated.kv.revision
                 raise NotAppliedError(
                     f"this standby is {behind} revisions behind and does not catch up"
                 ) from None
@@ -382,7 +382,7 @@ class Promotion:
 
     def _has_taken_over(self) -> bool:
         """Whether a poll has completed what a leader before had begun, or somebody used force."""
-        return self._target.machine.standby.phase == Phase.PRIMARY
+        return self._target.replicated.standby.phase == Phase.PRIMARY
 
     def _demand_standby(self) -> None:
         """End an attempt that another one has overtaken: no more changes arrive."""
@@ -391,7 +391,7 @@ class Promotion:
 
     def _demand_room(self) -> None:
         """Refuse while an alarm, or this member's disk, would stop writes here."""
-        alarms = self._target.machine.alarms
+        alarms = self._target.replicated.alarms
         if alarms.is_stopped:  # first: NOSPACE may be on as its guard
             raise NotAppliedError(f"this standby would take no writes, as {STOP_LEFT}")
         if ask_loop(self._target, self._target.backend.probe_full_disk):
@@ -403,7 +403,7 @@ class Promotion:
 
     def _demand_copy(self) -> None:
         """Refuse if the standby has begun a new copy, or was promoted by force."""
-        state = self._target.machine.standby
+        state = self._target.replicated.standby
         if (state.phase, state.number) != (Phase.FOLLOWING, self._number):
             raise NotAppliedError(CHANGED)
 
@@ -422,7 +422,7 @@ class Promotion:
 
     def _catch_up(self, revision: int, deadline: float | None = None) -> None:
         deadline = deadline or time.monotonic() + CATCH_UP_S
-        while self._target.machine.kv.revision < revision:
+        while self._target.replicated.kv.revision < revision:
             self._demand_standby()
             state = self._replication.state
             if state.stage is Stage.SWITCHING and (state.error or self._is_replaced()):

@@ -13,7 +13,7 @@ from raftkv.api.admission import Mode
 from raftkv.api.interfaces import Admission, Backend, Consensus
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
 
 WINDOW: Final = 4
@@ -33,7 +33,7 @@ class Target:
 
     loop: asyncio.AbstractEventLoop
     consensus: Consensus
-    machine: Machine
+    replicated: ReplicatedState
     backend: Backend
     admission: Admission
     name: str
@@ -65,7 +65,7 @@ def list_client_urls(target: Target) -> list[str]:
 
 def list_names(target: Target) -> list[str]:
     """The same with its token, which also tells those apart that have the same URLs."""
-    return [*list_client_urls(target), str(target.machine.standby.token)]
+    return [*list_client_urls(target), str(target.replicated.standby.token)]
 
 
 def is_successor(urls: list[str], successor: str) -> bool:

@@ -129,7 +129,7 @@ class Replicator:
         """Follow, and start again after any failure."""
         backoff = Backoff(PAUSE_S, PAUSE_MAX_S)
         while not self._stopped.is_set():
-            before, began_s = self._target.machine.kv.revision, time.monotonic()
+            before, began_s = self._target.replicated.kv.revision, time.monotonic()
             try:
                 self._follow()
                 if self._is_broken and Mode.DISK_FULL in self._target.admission.mode:
@@ -148,7 +148,7 @@ class Replicator:
                 _LOG.exception("following failed")
                 self._note(f"{type(error).__name__}: {error}")
             self._replication.send(State.session_closed)  # a refusal may hide a restore too
-            if self._target.machine.kv.revision != before:
+            if self._target.replicated.kv.revision != before:
                 backoff.reset()
             self._stopped.wait(backoff.fail(time.monotonic()))
         self._source.client.close()
@@ -280,7 +280,7 @@ class Replicator:
         proposals = Proposals(self._target, self._break, self._term)
         note = partial(self._large.note, self._term)
         obstacle = self._find_obstacle(session.revision)  # to meet it again takes long
-        number = self._target.machine.standby.number
+        number = self._target.replicated.standby.number
 
         def is_over() -> bool:
             is_forked = bool(replication.state.find_fork(number))
@@ -332,9 +332,9 @@ class Replicator:
 
     def _read_position(self) -> ReplicaPosition:
         """On the loop: what this standby has."""
-        machine = self._target.machine
-        kv = machine.kv
-        state = decode(StandbyState, encode(machine.standby))
+        replicated = self._target.replicated
+        kv = replicated.kv
+        state = decode(StandbyState, encode(replicated.standby))
         is_whole = state.phase == Phase.FOLLOWING and kv.revision > kv.compact_revision
         return ReplicaPosition(
             state, kv.revision, list(kv.history(kv.revision)) if is_whole else None

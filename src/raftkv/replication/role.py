@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from etcdwire.data_classes import changeable
 from etcdwire.errors import NO_LEADER, ApiError
 from raftkv.api.interfaces import Consensus
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import Phase, StandbyState, find_write_refusal
 from raftkv.store.v2.tree import FIRST_INDEX
 from raftkv.values import NO_MEMBER
@@ -18,14 +18,14 @@ class StandbyRole:
     """Derived from the replicated state and this member's ``--follow``."""
 
     consensus: Consensus
-    machine: Machine
+    replicated: ReplicatedState
     endpoints: Sequence[str]
 
     @property
     def is_new(self) -> bool:
         """Whether nothing was written yet. v2 keys count too, because a copy would discard them."""
-        machine, state = self.machine, self.machine.standby
-        is_unwritten = machine.kv.revision == 1 and machine.tree.index == FIRST_INDEX
+        replicated, state = self.replicated, self.replicated.standby
+        is_unwritten = replicated.kv.revision == 1 and replicated.tree.index == FIRST_INDEX
         has_past = state.number or state.promoted_at  # one that retired by hand has no number
         return state.phase == Phase.PRIMARY and not has_past and is_unwritten
 
@@ -37,7 +37,7 @@ class StandbyRole:
     @property
     def state(self) -> StandbyState:
         if not self.is_beginning:
-            return self.machine.standby
+            return self.replicated.standby
         return StandbyState(Phase.COPYING, other=",".join(self.endpoints))
 
     def find_refusal(self, *, is_ready: bool) -> ApiError | None:

@@ -65,7 +65,7 @@ class Standby:
     ) -> None:
         """``spool`` is the prefix of temporary files. For ``list_outdated``, see ``Promotion``."""
         self._target, self._settings, self._spool, self._clock = target, settings, spool, clock
-        self.role = StandbyRole(target.consensus, target.machine, settings.endpoints)
+        self.role = StandbyRole(target.consensus, target.replicated, settings.endpoints)
         self._ask_disks = partial(ask_disks, target, is_disk_full)
         self._list_outdated = list_outdated
         self.replication = Replication(State.begin(clock()))
@@ -86,7 +86,7 @@ class Standby:
         self._watch_handing_over()
         self.await_copy()
         is_wanted = self._is_wanted()
-        is_retired = self._target.machine.standby.phase == Phase.RETIRED
+        is_retired = self._target.replicated.standby.phase == Phase.RETIRED
         has_retired, self._was_retired = is_retired and not self._was_retired, is_retired
         if not is_wanted or self._term != self._target.consensus.term or has_retired:
             self.stop()
@@ -110,7 +110,7 @@ class Standby:
     def await_copy(self) -> None:
         """Refuse reads until a copy begins. Call it after each step: whatever is applied ends that."""
         if self.role.is_beginning:
-            self._target.machine.await_copy()
+            self._target.replicated.await_copy()
 
     def stop(self) -> None:
         """Stop the tasks."""
@@ -119,13 +119,13 @@ class Standby:
             self.replication, self._term = Replication(State.begin(self._clock())), None
 
     def report(self) -> FollowingProgress | None:
-        state, machine, now_s = self.replication.state, self._target.machine, self._clock()
+        state, replicated, now_s = self.replication.state, self._target.replicated, self._clock()
         if self._term is None and not state.problem:
             return None
-        has_switched = machine.standby.phase == Phase.FOLLOWING and bool(machine.standby.token)
+        has_switched = replicated.standby.phase == Phase.FOLLOWING and replicated.standby.token > 0
         problem = state.describe_problem(now_s, has_switched=has_switched)
         problem = problem or (DISK_FULL if Mode.DISK_FULL in self._target.admission.mode else "")
-        lag_s = state.measure_lag_s(now_s, machine.kv.revision)
+        lag_s = state.measure_lag_s(now_s, replicated.kv.revision)
         return FollowingProgress(state.lag.revision, lag_s, problem, state.stage is not Stage.IDLE)
 
     def switch_over(self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool) -> None:
@@ -158,7 +158,7 @@ class Standby:
 
     def _watch_handing_over(self) -> None:
         target = self._target
-        state = target.machine.standby
+        state = target.replicated.standby
         if (
             state.phase != Phase.HANDING_OVER
             or target.consensus.leader_id != target.consensus.member_id
@@ -182,7 +182,7 @@ class Standby:
         target = self._target
         if not self._is_asked or target.consensus.leader_id != target.consensus.member_id:
             return False
-        state = target.machine.standby
+        state = target.replicated.standby
         if target.consensus.membership.level < STANDBYS or state.phase == Phase.HANDING_OVER:
             return False
         return state.phase != Phase.PRIMARY or self.role.is_new
@@ -190,7 +190,7 @@ class Standby:
     def _find_obstacle(self) -> str:
         """Why this leader follows nobody although its cluster is a standby, or is to be one."""
         target = self._target
-        state = target.machine.standby
+        state = target.replicated.standby
         if target.consensus.leader_id != target.consensus.member_id:
             return ""
         if not self._is_asked:

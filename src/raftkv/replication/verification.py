@@ -57,7 +57,7 @@ def _read_store(
 
     def attempt() -> list[T]:
         try:
-            return [read(target.machine.kv)]
+            return [read(target.replicated.kv)]
         except ApiError:
             return []
 
@@ -181,7 +181,7 @@ class Comparison:
             NotAppliedError: the two have different compactions at the moment, or ``is_over`` said so.
         """
         source, target = self._source, self._target
-        compacted = max(ask_loop(target, lambda: target.machine.kv.compact_revision), 0)
+        compacted = max(ask_loop(target, lambda: target.replicated.kv.compact_revision), 0)
         if compacted > 1 and not source.has_compacted(compacted - 1):
             return compare_histories(Evidence(oldest=compacted), Evidence(oldest=compacted - 1))
         if read_status(source.client) is None:
@@ -206,7 +206,7 @@ class Comparison:
 
         Each request names the end of its page, because etcd counts all keys up to the end.
         """
-        revision = ask_loop(self._target, lambda: self._target.machine.kv.revision)
+        revision = ask_loop(self._target, lambda: self._target.replicated.kv.revision)
         first = _ALL
         while True:
             ours, end = self._read_page(first, revision)

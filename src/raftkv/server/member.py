@@ -101,7 +101,7 @@ class LocalMember:
         # A copy over the log may reach the database next.
         if remedy == _OVERWRITTEN_REMEDY or reason.endswith(OVERWRITTEN):
             refusal = RequestError(Code.FAILED_PRECONDITION, f"raftkv: {reason}")
-            self.api.dispatcher.machine.kv.refusal = refusal
+            self.api.dispatcher.state.kv.refusal = refusal
         _LOG.error("%s. %s", reason, remedy)
         self.tasks.keep_only(self.driver.tick, self.driver.check_disk_space, self.systemd.update)
         self.recorder.may_write = False
@@ -128,6 +128,7 @@ class LocalMember:
         self.recorder.stop()
 
 
+# Formatted, this would exceed the length limit: see PACKED_FUNCTIONS in tests/rules/test_tidy.py.
 # fmt: off
 def build_member(
     config: Config, opened: Opened, loop: asyncio.AbstractEventLoop,
@@ -136,7 +137,8 @@ def build_member(
 ) -> LocalMember:
     """``stop_process`` takes a reason and an exit code."""
     machine, metrics, folder = opened.machine, make_metrics(config, opened), data_dir.paths(config)[0]
-    machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)
+    state, local = machine.state, machine.local
+    local.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)
     hashing = BackgroundThread(loop)
     reading, searching, polling = (BackgroundThread(loop, may_hang=True) for _ in range(3))
     turns, catch_ups = Turns(loop.call_soon), CatchUps(loop.call_soon)
@@ -147,16 +149,16 @@ def build_member(
     writing = BackgroundThread(loop, may_hang=True, may_run=store.watch.is_in_place)
     clock = ClusterClock(driver, ClockNote(folder, writing.submit), opened)
     peers = Peers(driver, driver.status, store, clock, known_peers, peer_context, url_file)
-    quota = Quota(config, driver, machine, store, peers, catch_ups, lambda at: _list_needed_revisions(api, at))
+    quota = Quota(config, driver, state, store, peers, catch_ups, lambda at: _list_needed_revisions(api, at))
     peers.on_history_note = quota.receive_note
     readiness = Readiness(driver, config.name, tuple(config.advertise_client))
-    role = StandbyRole(driver, machine, config.follow.endpoints)
+    role = StandbyRole(driver, state, config.follow.endpoints)
     admission = WriteAdmission(store, quota, role, readiness, config.quota_bytes)
     standby = Standby(
-        Target(loop, driver, machine, store, admission, config.name, _make_id), config.follow,
+        Target(loop, driver, state, store, admission, config.name, _make_id), config.follow,
         folder / SPOOL_PREFIX, partial(is_disk_full, peers), partial(peers.list_below, MARKED_STOPS),
     )
-    recorder = Recorder(driver, machine, metrics, admission, peers, scheduler, folder / SAMPLES_FILE)
+    recorder = Recorder(driver, state, local, metrics, admission, peers, scheduler, folder / SAMPLES_FILE)
     api: Api = build_api(
         settings=_make_settings(config), consensus=driver, machine=machine, backend=store,
         admission=admission, quota=quota, standby=standby, peers=peers, scheduler=scheduler,
@@ -165,20 +167,20 @@ def build_member(
         audit=audit_log, audit_search=audit_log.files if audit_log else None, samples=recorder,
         now_ms=clock.now_ms, new_lease_id=_make_id,
     )
-    subscribers = Subscribers(machine, api.watch.streams, api.lock.observers, api.http.v2.keys.waits)
-    systemd = SystemdStatus(machine, readiness, peers.snapshots.describe_incoming)
+    subscribers = Subscribers(state, local, api.watch.streams, api.lock.observers, api.http.v2.keys.waits)
+    systemd = SystemdStatus(state, readiness, peers.snapshots.describe_incoming)
     driver.connect(store, peers, standby, subscribers, api.auditor, systemd.announce_ready)
 
-    beat_ms, alarms = config.heartbeat_ms, AlarmUpkeep(driver, machine, store, admission, quota, config.quota_bytes)
+    beat_ms, alarms = config.heartbeat_ms, AlarmUpkeep(driver, state, store, admission, quota, config.quota_bytes)
     tasks = PeriodicTasks(loop.call_later, (
         (beat_ms, driver.tick),
         (beat_ms, quota.tick),
-        (beat_ms, V2Expiry(driver, machine, api.barrier, api.auditor, scheduler, clock.now_ms).tick),
+        (beat_ms, V2Expiry(driver, state, api.barrier, api.auditor, scheduler, clock.now_ms).tick),
         (beat_ms, alarms.update_nospace),
         (beat_ms, alarms.clear_removed_members),
-        (beat_ms, Compactor(config, driver, machine).tick),
+        (beat_ms, Compactor(config, driver, state).tick),
         (beat_ms, LeaderCheck(driver, api.dispatcher, api.barrier, config.election_ms).tick),
-        (beat_ms, Scrubber(config, driver, machine, store, driver.feed, writing).tick),
+        (beat_ms, Scrubber(config, driver, state, local, store, driver.feed, writing).tick),
         (beat_ms, standby.tick),
         (beat_ms, readiness.poll),
         (beat_ms, systemd.update),
@@ -192,21 +194,29 @@ def build_member(
     ))
     threads = hashing, reading, searching, polling, writing
     return LocalMember(driver, store, peers, standby, api, readiness, recorder, scheduler, threads, tasks, systemd)
+# fmt: on
 
 
 def _make_settings(config: Config) -> ApiSettings:
     limits = Limits(config.max_txn_ops, config.max_request_bytes, config.quota_bytes)
     return ApiSettings(
-        config.name, tuple(config.advertise_client), limits, config.bcrypt_cost, config.lease_ttl_min_s,
-        config.enable_v2, config.enable_gateway, config.strict_reconfig, config.new_voters_wait,
+        config.name,
+        tuple(config.advertise_client),
+        limits,
+        config.bcrypt_cost,
+        config.lease_ttl_min_s,
+        config.enable_v2,
+        config.enable_gateway,
+        config.strict_reconfig,
+        config.new_voters_wait,
     )
-# fmt: on
 
 
 def _make_logins(config: Config, consensus: Consensus, machine: Machine) -> Logins:
     if config.jwt is not None:
-        return JwtLogins(machine, config.jwt, time.time)
-    return SimpleLogins(consensus, machine, monotonic_ms, lambda: secrets.token_urlsafe(18))
+        return JwtLogins(machine.state, config.jwt, time.time)
+    tokens = machine.local.tokens
+    return SimpleLogins(consensus, tokens, monotonic_ms, lambda: secrets.token_urlsafe(18))
 
 
 def _list_needed_revisions(api: Api, compacted: int) -> list[int]:
@@ -215,8 +225,8 @@ def _list_needed_revisions(api: Api, compacted: int) -> list[int]:
 
 
 def _expire_tokens(machine: Machine) -> None:
-    if machine.auth.enabled:
-        machine.tokens.sweep(monotonic_ms())
+    if machine.state.auth.enabled:
+        machine.local.tokens.sweep(monotonic_ms())
 
 
 def _make_id() -> int:

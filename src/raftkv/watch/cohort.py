@@ -90,3 +90,43 @@ class Cohort:
             self._revisions_count >= limits.ANSWER_REVISIONS
             or self._size_bytes >= limits.ANSWER_BYTES
         )
+
+
+class Cohorts:
+    """The lagging watches of one stream. Only the first cohort holds events."""
+
+    def __init__(self) -> None:
+        self.places: dict[int, tuple[Interest, int]] = {}
+        """The interest and the first missed revision, by watch ID."""
+        self._by_place: dict[tuple[Interest, int], Cohort] = {}
+
+    def add(self, watcher: Watcher) -> None:
+        self.remove(watcher)
+        place = self.places[watcher.watch_id] = (watcher.interest, watcher.next_revision)
+        if place not in self._by_place:
+            self._by_place[place] = Cohort(*place)
+        self._by_place[place].watchers[watcher.watch_id] = watcher
+
+    def remove(self, watcher: Watcher) -> None:
+        if place := self.places.pop(watcher.watch_id, None):
+            watchers = self._by_place[place].watchers
+            del watchers[watcher.watch_id]
+            if not watchers:
+                del self._by_place[place]
+
+    def clear(self) -> None:
+        self.places.clear()
+        self._by_place.clear()
+
+    def first(self) -> Cohort:
+        return next(iter(self._by_place.values()))
+
+    def list_revisions(self) -> list[int]:
+        return [cohort.next_revision for cohort in self._by_place.values()]
+
+    def count_pending(self, revision: int) -> int:
+        """Count the undelivered events up to a revision. An unread revision counts as one."""
+        return sum(
+            len(one.watchers) * (len(one.events) + max(revision + 1 - one.next_revision, 0))
+            for one in self._by_place.values()
+        )

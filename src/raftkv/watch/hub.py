@@ -47,6 +47,7 @@ class Watcher:
     progress_notify: bool = False
     start_revision: int = 0
     """The revision that its client asked for; 0 for the next one."""
+    user: str = ""
     audience: Audience | None = None
 
     @property

@@ -129,13 +129,13 @@ def _apply_log(scratch: Environment, wal_dir: Path, report: Salvaged) -> None:
         try:
             boot = force_alone(read_boot(read_log(wal_dir)[0], view, wal_dir)).boot
         except (LogError, OSError, UsageError, NotForceableError) as error:
-            revision = machine.kv.revision
+            revision = machine.state.kv.revision
             report.dropped.append(
                 f"any write after revision {revision}: the log is unusable ({error})"
             )
             return
         replica = Replica(RaftSettings(), boot, machine, seed=0)
-        unflushed, number = machine.take_unflushed(), schema.encode_number
+        unflushed, number = machine.unflushed.take(), schema.encode_number
         if unflushed.is_anew:
             scratch.clear(Table.ROWS)
         rows: list[RowWrite] = [

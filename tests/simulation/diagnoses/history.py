@@ -97,7 +97,9 @@ class SteppedRecorder(Recorder):
     """Without threads and timers."""
 
     def __init__(self, member: Any, file: Path) -> None:
-        super().__init__(member, member.machine, member.metrics, member, member, member, file)
+        super().__init__(
+            member, member.state, member.local, member.metrics, member, member, member, file
+        )
         self._standstills = Standstills(member.monotonic)
         self._due_s = member.monotonic() + LOOK_S
 
@@ -135,12 +137,11 @@ class Member:
         self.status = SimpleNamespace(last_index=0)
         self.mode, self.turns = Mode.NORMAL, False
         self.membership = history
-        self.machine = SimpleNamespace(
+        self.local = SimpleNamespace(counts_v2={}, hub=SimpleNamespace(watchers_count=0))
+        self.state = SimpleNamespace(
             alarms=Alarms(),
             kv=SimpleNamespace(revision=1, compact_revision=0),
             tree=SimpleNamespace(index=0),
-            counts_v2={},
-            hub=SimpleNamespace(watchers_count=0),
             standby=SimpleNamespace(number=0, promoted_at=0, phase=Phase.PRIMARY),
         )
 
@@ -230,7 +231,7 @@ class Member:
         history = self.history
         leader_id = history.leader_id if history.is_present(self.member_id) else 0
         if not UNHEARD & self.faults.keys() and history.leader_id:
-            self.machine.alarms = Alarms(history.alarms.active)
+            self.state.alarms = Alarms(history.alarms.active)
         if leader_id:
             self.led_s.append(history.now_s)
         if (leader_id, history.term) != (self.leader_id, self.term):
@@ -294,7 +295,7 @@ class History:
             if is_on != (alarm in self.alarms.active):
                 # A planted fault keeps its times, although no alarm changes without a leader.
                 told = () if self.leader_id else self.members.values()
-                for alarms in (self.alarms, *(one.machine.alarms for one in told)):
+                for alarms in (self.alarms, *(one.state.alarms for one in told)):
                     (alarms.activate if is_on else alarms.deactivate)(*alarm)
         for member_id, member in list(self.members.items()):
             was_refused, was_swallowed = (one in member.faults for one in ("refused", "swallowed"))

@@ -50,8 +50,8 @@ class Cluster(OneMember):
 
     def apply(self, command: bytes) -> object:
         self.log.append(command)
-        was_held, result = self.machine.lessor.is_held, super().apply(command)
-        self.has_late_expiry = self.machine.lessor.is_held and not was_held
+        was_held, result = self.machine.state.lessor.is_held, super().apply(command)
+        self.has_late_expiry = self.machine.state.lessor.is_held and not was_held
         return result
 
     @property
@@ -60,11 +60,11 @@ class Cluster(OneMember):
         return Membership({self.member_id: me}, level=3)
 
     def ask(self, path: bytes, request: Message, response: type[R]) -> R:
-        before = {kind for _, kind in self.machine.alarms.active}
+        before = {kind for _, kind in self.machine.state.alarms.active}
         answer = self.call_bytes(METHODS[path], encode(request), Caller())
         while path.endswith(b"/HashKV") and answer.body is None and answer.error is None:
             self.later.pop(0)()
-        after = {kind for _, kind in self.machine.alarms.active}
+        after = {kind for _, kind in self.machine.state.alarms.active}
         if after != before:
             self.obeyed = after - before
         if answer.error is not None:

@@ -95,7 +95,7 @@ class Reader:
 
     def run(self) -> None:
         scheduler, term = self._race.scheduler, self._target.term
-        ours, theirs = self._target.machine, self._race.primary.machine.kv
+        ours, theirs = self._target.replicated, self._race.primary.machine.state.kv
         while scheduler.wait(lambda: self._is_over() or ours.kv.revision < theirs.revision):
             if self._is_over() or ours.standby.phase != Phase.FOLLOWING:
                 return

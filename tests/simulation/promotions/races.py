@@ -134,14 +134,14 @@ class Race:
     @property
     def is_stopped(self) -> bool:
         machine = self.primary.machine
-        return machine.standby.phase != Phase.PRIMARY or machine.alarms.is_corrupt
+        return machine.state.standby.phase != Phase.PRIMARY or machine.state.alarms.is_corrupt
 
     def check(self) -> None:
         """A standby that took over as planned, or says so, has all that the primary will ever have."""
         heirs = [one for one in self.standbys if one.promotion or one in self.successes]
         assert len(heirs) <= 1, "two have taken over"
         for heir in heirs:
-            ours, theirs = heir.truth.machine, self.primary.machine
+            ours, theirs = heir.truth.machine.state, self.primary.machine.state
             assert self.open_count, "each promotion was said to have failed"
             assert heir.has_taken_over
             assert self.is_stopped, "both take writes"
@@ -154,8 +154,8 @@ class Race:
         with suppress(KvClientError):
             if self._writes_count % 8:
                 self.primary.ask(b"/etcdserverpb.KV/Put", m.PutRequest(b"k"), m.PutResponse)
-            elif self.primary.machine.lessor.leases:
-                request = m.LeaseRevokeRequest(*self.primary.machine.lessor.leases)
+            elif self.primary.machine.state.lessor.leases:
+                request = m.LeaseRevokeRequest(*self.primary.machine.state.lessor.leases)
                 self.primary.ask(
                     b"/etcdserverpb.Lease/LeaseRevoke", request, m.LeaseRevokeResponse
                 )
@@ -239,13 +239,13 @@ class Race:
             if "alarm disarm" in result.message and not self.open_count:
                 self._disarm()
         elif "the primary has stopped" in result.message:
-            assert self.primary.machine.standby.phase == Phase.RETIRED, result.message
+            assert self.primary.machine.state.standby.phase == Phase.RETIRED, result.message
         self.check()
         while self.chance.random() < 0.5:
             self.scheduler.release()
 
     def _disarm(self) -> None:
-        for member_id, kind in list(self.primary.machine.alarms.active):
+        for member_id, kind in list(self.primary.machine.state.alarms.active):
             self.primary.set_alarm(m.AlarmAction.DEACTIVATE, member_id, m.AlarmType(kind))
 
     def _settle(self) -> None:

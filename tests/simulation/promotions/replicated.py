@@ -140,7 +140,7 @@ class Standby:
         self._is_committing = False
         self._committed = committed
         self._take(Entry(encode_standby(StandbyCommand(StandbyOp.BEGIN)), OwnWaiter()))
-        number = self.truth.machine.standby.number
+        number = self.truth.machine.state.standby.number
         complete = StandbyCommand(StandbyOp.COMPLETE, number, source_id=1, revision=1)
         self._take(Entry(encode_standby(complete), OwnWaiter()))
         self.members = [Member(self, member_id) for member_id in (1, 2, 3)]
@@ -148,7 +148,7 @@ class Standby:
 
     @property
     def has_taken_over(self) -> bool:
-        return self.truth.machine.standby.phase == Phase.PRIMARY
+        return self.truth.machine.state.standby.phase == Phase.PRIMARY
 
     def may_succeed(self, switch: Task, term: int) -> bool:
         """Whether it has promoted this standby, or still could."""

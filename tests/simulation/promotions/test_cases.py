@@ -62,7 +62,7 @@ def test_answers_of_a_former_lead_replace_no_newer_ones(
 
     monkeypatch.setattr(PrimarySource, "read_lease_times", read_slowly)
     standby.look()
-    assert standby.cluster.machine.lessor.leases[5].granted_s == 86400
+    assert standby.cluster.machine.state.lessor.leases[5].granted_s == 86400
 
 
 @pytest.mark.parametrize("kind", ["raftkvd", "etcd", "old etcd"])
@@ -195,7 +195,7 @@ def test_a_promotion_that_is_cut_off_says_what_became_of_the_primary(
             world.fill(world.primary)
             monkeypatch.setattr(world, "happen", lambda _: None)
             standby.look()
-            assert world.primary.obeyed or not world.primary.machine.alarms.active
+            assert world.primary.obeyed or not world.primary.machine.state.alarms.active
         return text, takes_writes
 
     failures = list(takewhile(lambda one: one[0], map(promote, count())))
@@ -342,7 +342,7 @@ def test_no_compaction_hides_that_the_primary_was_replaced(
             cluster.must("Put", m.PutRequest(key, value * (key == b"k")), m.PutResponse)
         if cluster is former:
             standby.follow()
-        if compacted := min(compacted, cluster.machine.kv.revision):
+        if compacted := min(compacted, cluster.machine.state.kv.revision):
             cluster.must("Compact", m.CompactionRequest(compacted), m.CompactionResponse)
         world.compacted = compacted
         if cluster is former:
@@ -376,9 +376,9 @@ def test_no_later_change_hides_that_the_primary_was_replaced(
         standby.follow()
     standby.promote()
     if standby.phase == Phase.PRIMARY:
-        assert standby.cluster.machine.kv.index.revisions(b"k") == new.machine.kv.index.revisions(
+        assert standby.cluster.machine.state.kv.index.revisions(
             b"k"
-        )
+        ) == new.machine.state.kv.index.revisions(b"k")
         assert count_versions(standby.cluster) == count_versions(new)
     else:
         assert standby.replication.state.fork
@@ -470,7 +470,7 @@ def test_a_proxy_does_not_hide_that_the_primary_is_a_standby(
     clocks(world)
     standby = world.standbys[1]
     world.is_quiet, world.is_etcd, world.proxied = True, False, standby
-    world.primary.machine.standby.phase = Phase.FOLLOWING
+    world.primary.machine.state.standby.phase = Phase.FOLLOWING
     standby.promote()
     assert (standby.phase, world.primary.log) == (Phase.FOLLOWING, [])
 
@@ -503,7 +503,7 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     standby, primary = world.standbys[1], world.primary
 
     def force(_: Promotion) -> None:
-        if primary.machine.standby.phase == Phase.HANDING_OVER:
+        if primary.machine.state.standby.phase == Phase.HANDING_OVER:
             standby.apply(StandbyCommand(StandbyOp.PROMOTE, is_forced=True))
 
     monkeypatch.setattr(Promotion, "_demand_room", force)
@@ -511,7 +511,7 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     heard: list[str] = []
     standby.promote()
     assert "perhaps by force, the primary goes on" in heard[0]
-    assert primary.machine.standby.phase == Phase.PRIMARY
+    assert primary.machine.state.standby.phase == Phase.PRIMARY
 
 
 @pytest.mark.parametrize("primary", ["raftkvd", "retired raftkvd", "revived raftkvd", "etcd"])
@@ -568,7 +568,10 @@ def test_a_promotion_by_force_does_not_pass_for_a_planned_one(
             assert "the primary goes on" not in told or world.takes_writes(world.primary)
         elif standby.phase == Phase.PRIMARY:
             assert not world.takes_writes(world.primary), steps_before
-            assert standby.cluster.machine.standby.promoted_at == world.primary.machine.kv.revision
+            assert (
+                standby.cluster.machine.state.standby.promoted_at
+                == world.primary.machine.state.kv.revision
+            )
         assert all(world.now_s - at_s < 1 for at_s in forced_at_s), "it waits in vain"
         return next(steps) > steps_before
 
@@ -690,5 +693,5 @@ def test_a_stranger_at_the_primary_s_address_takes_no_lease_away(
         standby.look()
         world.answering = iter([world.primary] * calls_before + [stranger])
         standby.guard(partial(standby.poller.poll, is_whole=is_whole))
-        assert list(standby.cluster.machine.lessor.leases) == [5], calls_before
+        assert list(standby.cluster.machine.state.lessor.leases) == [5], calls_before
     assert world.primary is not stranger, "a look has more calls than were tried"

@@ -29,7 +29,7 @@ def test_a_planned_promotion_loses_nothing_in_any_order():
 
 def let_a_stopped_poller_end_stops(patch):
     def may_end(made):
-        is_following = made._target.machine.standby.phase == Phase.FOLLOWING
+        is_following = made._target.replicated.standby.phase == Phase.FOLLOWING
         return is_following and made.replication.state.stage is not Stage.SWITCHING
 
     patch.setattr(MetadataPoller, "_may_end_stops", may_end)

@@ -172,7 +172,9 @@ class PrimaryClient(Client):
     def call(self, path: bytes, request: Message, response: type[R], **how: Any) -> R:
         world = self.world
         is_brought = path.startswith((b"/etcdserverpb.Lease/", b"/etcdserverpb.Auth/"))
-        is_brought &= world.primary.machine.standby.phase != Phase.RETIRED  # asked for its header
+        is_brought &= (
+            world.primary.machine.state.standby.phase != Phase.RETIRED
+        )  # asked for its header
         is_brought &= not path.endswith((b"/RoleAdd", b"/RoleDelete"))  # these ask for nothing
         assert cast(Turn, self.turn).is_taken or not is_brought, "older answers may replace it"
         assert not world.has_lone_guard(), "a member that restarts would miss writes"
@@ -245,8 +247,8 @@ class PrimarySource(SocketlessSource):
 
     def list_leases(self, read: m.ResponseHeader) -> list[int]:
         world = cast(PrimaryClient, self.client).world
-        before = dict(world.primary.machine.lessor.leases)
-        listed, after = super().list_leases(read), world.primary.machine.lessor.leases
+        before = dict(world.primary.machine.state.lessor.leases)
+        listed, after = super().list_leases(read), world.primary.machine.state.lessor.leases
         lasting = {lease_id for lease_id in before if after.get(lease_id) is before[lease_id]}
         assert lasting.issubset(listed), "the standby would end a lease that lives"
         return listed
@@ -270,7 +272,7 @@ class Standby:
 
     def copy(self) -> None:
         self.apply(StandbyCommand(StandbyOp.BEGIN, other="http://p"))
-        copied = self.cluster.machine.standby.number
+        copied = self.cluster.machine.state.standby.number
         source_id = self.world.primary.cluster_id
         self.apply(StandbyCommand(StandbyOp.COMPLETE, copied, source_id=source_id, revision=1))
         self.start()
@@ -281,7 +283,7 @@ class Standby:
 
     @property
     def phase(self) -> int:
-        return self.cluster.machine.standby.phase
+        return self.cluster.machine.state.standby.phase
 
     def start(self) -> None:
         """Another member leads from now on; the former one may not know it yet."""
@@ -307,7 +309,7 @@ class Standby:
 
     def follow(self, withheld: bytes | None = None) -> None:
         """Take over all that the primary has, but for the deletion of one key."""
-        kv, theirs = self.cluster.machine.kv, self.world.primary.machine.kv
+        kv, theirs = self.cluster.machine.state.kv, self.world.primary.machine.state.kv
         if not self.room.has_quorum:
             return
         if self.phase == Phase.FOLLOWING and self.replication.state.fork:
@@ -315,7 +317,7 @@ class Standby:
         elif self.phase == Phase.FOLLOWING:
             header = m.ResponseHeader(self.world.primary.cluster_id, revision=theirs.revision)
             session = ReplicationSession(
-                ReplicaPosition(self.cluster.machine.standby, kv.revision), header
+                ReplicaPosition(self.cluster.machine.state.standby, kv.revision), header
             )
             rows = list(theirs.history(session.revision))
             rows = [row for row in rows if not (row[0] & 1 and key_of(row[1]) == withheld)]
@@ -334,12 +336,14 @@ class Standby:
             if self.replication.state.retirement and not (
                 self.world.is_etcd or self.world.proxied
             ):
-                assert self.world.primary.machine.standby.phase == Phase.RETIRED, "wrong advice"
+                assert self.world.primary.machine.state.standby.phase == Phase.RETIRED, (
+                    "wrong advice"
+                )
 
     def promote(self, *, is_rehearsal: bool = False) -> None:
         if self.phase == Phase.FOLLOWING and self.switching is not self.leader:
             leader = self.switching = self.leader
-            has_retired = self.world.primary.machine.standby.phase == Phase.RETIRED
+            has_retired = self.world.primary.machine.state.standby.phase == Phase.RETIRED
             hear = partial(self.hear, None if has_retired else self.replication)
             looking = self.new_poller()
             if not is_rehearsal:
@@ -375,10 +379,13 @@ class Standby:
             )
             assert not is_doubted, "the primary may have had another history"
             primary = self.world.primary
-            if not self.world.is_etcd and primary.machine.standby.phase == Phase.PRIMARY:
+            if not self.world.is_etcd and primary.machine.state.standby.phase == Phase.PRIMARY:
                 assert not primary.has_late_expiry, "the old primary's revision runs on"
         elif self.replication is replication and "not promoted" in result.message:
-            theirs, ours = self.world.primary.machine.standby, self.cluster.machine.standby
+            theirs, ours = (
+                self.world.primary.machine.state.standby,
+                self.cluster.machine.state.standby,
+            )
             assert (theirs.phase, theirs.number) != (Phase.RETIRED, ours.hand_over), result.message
 
     def guard(self, run: Callable[[], None]) -> None:
@@ -392,11 +399,11 @@ class Standby:
 
     def check_cut_off(self) -> None:
         """A load balancer may drop a primary that this standby has stopped: the status would say so."""
-        cluster, alarms = self.cluster, self.world.primary.machine.alarms.active
+        cluster, alarms = self.cluster, self.world.primary.machine.state.alarms.active
         names = list_names(cast(Any, cluster))
         if any(etcd_stop.is_mark_of(mark, cluster.cluster_id, names) for mark, _ in alarms):
             later = self.replication.state.poll_failed("refused")
-            has_switched = bool(cluster.machine.standby.token)
+            has_switched = bool(cluster.machine.state.standby.token)
             told = later.describe_problem(self.world.now_s + TIMEOUT_S, has_switched=has_switched)
             assert later.retirement or "load balancer" in told, "nobody takes writes, and why?"
 
@@ -404,7 +411,7 @@ class Standby:
 def count_versions(cluster: Cluster) -> dict[bytes, int]:
     """Of each key, by its rows, as a member of an earlier release does: a missing deletion shows."""
     versions: dict[bytes, int] = {}
-    for row_id, row in cluster.machine.kv.rows.scan(0):
+    for row_id, row in cluster.machine.state.kv.rows.scan(0):
         former = versions.pop(key_of(row), None)
         if not row_id & 1:
             versions[key_of(row)] = origin_of(row)[1] if former is None else former + 1
@@ -471,20 +478,23 @@ class World:
         """Those in a snapshot of any member. Few are fetched, so the stale one gets more of them."""
         is_stale = not self.is_quiet and self.chance.random() < 2 * self.stale_share
         member = self.stale if is_stale else self.primary
-        return [m.KeyValue(key, value=row) for key, row in member.machine.auth.rows()]
+        return [m.KeyValue(key, value=row) for key, row in member.machine.state.auth.rows()]
 
     def retire_for(self, successor: Cluster) -> None:
         primary, url = self.primary, successor.client_url
         command = StandbyCommand(StandbyOp.HAND_OVER, other=url, source_id=successor.cluster_id)
         primary.apply(encode_standby(command))
-        number, copied = primary.machine.standby.number, successor.machine.standby.number
+        number, copied = (
+            primary.machine.state.standby.number,
+            successor.machine.state.standby.number,
+        )
         successor.apply(encode_standby(StandbyCommand(StandbyOp.ROWS, copied, hand_over=number)))
         command = StandbyCommand(StandbyOp.RETIRE, number)
         primary.apply(encode_standby(command))
 
     def takes_writes(self, cluster: Cluster) -> bool:
         machine = cluster.machine
-        return machine.standby.phase == Phase.PRIMARY and not machine.alarms.active
+        return machine.state.standby.phase == Phase.PRIMARY and not machine.state.alarms.active
 
     def fill(self, cluster: Cluster) -> None:
         """It reaches its quota, and nobody makes room."""
@@ -536,8 +546,8 @@ class World:
 
     def interfere(self) -> None:
         """A third standby tries to stop an etcd that is stopped already, and gives up soon."""
-        is_there = (RIVAL, etcd_stop.ALARM) in self.primary.machine.alarms.active
-        if self.primary.machine.alarms.active and self.chance.random() < (
+        is_there = (RIVAL, etcd_stop.ALARM) in self.primary.machine.state.alarms.active
+        if self.primary.machine.state.alarms.active and self.chance.random() < (
             0.4 if is_there else 0.15
         ):
             self.set_rival(m.AlarmAction.DEACTIVATE if is_there else m.AlarmAction.ACTIVATE)
@@ -548,8 +558,10 @@ class World:
 
     def has_lone_guard(self) -> bool:
         """Whether an old etcd does not obey a guard that is on, unless a rival without one caused that."""
-        self.had_rival &= bool(self.primary.machine.alarms.active)
-        guards = [one for one, kind in self.primary.machine.alarms.active if is_stop_mark(one)]
+        self.had_rival &= bool(self.primary.machine.state.alarms.active)
+        guards = [
+            one for one, kind in self.primary.machine.state.alarms.active if is_stop_mark(one)
+        ]
         return bool(guards) and not self.primary.obeyed and not self.had_rival
 
     def set_rival(self, action: m.AlarmAction) -> None:
@@ -617,7 +629,7 @@ class World:
         if self.count % 2:  # it comes back, and another compaction follows before anybody looks
             self.primary.must("Put", m.PutRequest(key), m.PutResponse)
             self.expected[key] = b""
-        self.expected[b"kept"], self.compacted = b"", self.primary.machine.kv.revision
+        self.expected[b"kept"], self.compacted = b"", self.primary.machine.state.kv.revision
         standby.follow(withheld=key)
 
     def grant(self) -> None:
@@ -675,7 +687,7 @@ class World:
         for standby in self.standbys * 2:
             standby.follow()
             standby.look()
-        phase = self.primary.machine.standby.phase
+        phase = self.primary.machine.state.standby.phase
         assert phase != Phase.HANDING_OVER, "it waits for a switch that nobody leads"
         for _ in range(3):
             self.now_s += HAND_OVER_S + 1
@@ -689,12 +701,12 @@ class World:
         assert {row.key: row.value for row in found.kvs} == self.expected
         for row in found.kvs:  # comparisons and the next put go by the index
             numbers = (row.mod_revision, row.create_revision, row.version)
-            assert writable[0].machine.kv.index.revisions(row.key) == numbers
+            assert writable[0].machine.state.kv.index.revisions(row.key) == numbers
         assert count_versions(writable[0]) == {row.key: row.version for row in found.kvs}
-        leases = writable[0].machine.lessor.leases.values()
+        leases = writable[0].machine.state.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases
-        assert writable[0].machine.auth.roles.keys() - {TEMPORARY_ROLE} == self.roles
-        assert writable[0].machine.auth.users == self.primary.machine.auth.users
+        assert writable[0].machine.state.auth.roles.keys() - {TEMPORARY_ROLE} == self.roles
+        assert writable[0].machine.state.auth.users == self.primary.machine.state.auth.users
         self.promotions = writable[0] is not self.primary
         if self.promotions and self.primary.is_old_etcd:
             self.fill(self.primary)

@@ -26,7 +26,7 @@ def take(member: OneMember, steps: Steps[T]) -> T:
 
 
 def value_of(member: OneMember, key: bytes) -> bytes:
-    row = member.machine.kv.latest(key)
+    row = member.machine.state.kv.latest(key)
     assert row is not None
     return decode(m.KeyValue, row).value
 

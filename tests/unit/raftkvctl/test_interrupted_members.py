@@ -74,7 +74,7 @@ def start(config: Config, *, has_looked: bool = False) -> int | None:
     except ConfigError:
         return None
     with closing(opened.wal), closing(opened.environment), closing(opened.view.view):
-        return opened.machine.kv.revision
+        return opened.machine.state.kv.revision
 
 
 def before(step: int, happen: Callable[[], object], work: Callable[[], object]) -> bool:

@@ -26,8 +26,10 @@ from raftkv.api.measures.processes import Processes, Usage
 from raftkv.api.settings import Limits
 from raftkv.api.v3.watch import WatchService
 from raftkv.api.versions import API_VERSION
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.local import LocalState
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import Phase
+from raftkv.replica.state.unflushed import Unflushed
 from raftkv.values import NO_MEMBER
 
 CONTENT_TYPE: Final = b"text/plain; version=0.0.4; charset=utf-8"
@@ -39,7 +41,9 @@ class MetricSources:
 
     metrics: Metrics
     consensus: Consensus
-    machine: Machine
+    state: ReplicatedState
+    local: LocalState
+    unflushed: Unflushed
     backend: Backend
     quota: QuotaUsage
     standby: StandbyControl
@@ -175,13 +179,13 @@ FIGURES: Final = (
         "etcd_mvcc_put_total",
         "counter",
         "Keys written, here or by another member's clients.",
-        lambda of: of.metrics.puts + of.machine.count_unflushed(deletions=False),
+        lambda of: of.metrics.puts + of.unflushed.count(deletions=False),
     ),
     Figure(
         "etcd_mvcc_delete_total",
         "counter",
         "Keys deleted, here or by another member's clients.",
-        lambda of: of.metrics.deletes + of.machine.count_unflushed(deletions=True),
+        lambda of: of.metrics.deletes + of.unflushed.count(deletions=True),
     ),
     Figure(
         "etcd_mvcc_range_total",
@@ -205,37 +209,37 @@ FIGURES: Final = (
         "etcd_debugging_mvcc_keys_total",
         "gauge",
         "Keys that exist.",
-        lambda of: of.machine.kv.index.live_count,
+        lambda of: of.state.kv.index.live_count,
     ),
     Figure(
         "etcd_debugging_auth_revision",
         "gauge",
         "Grows with each change of users or roles.",
-        lambda of: of.machine.auth.revision,
+        lambda of: of.state.auth.revision,
     ),
     Figure(
         "etcd_debugging_mvcc_current_revision",
         "gauge",
         "Revision of the store.",
-        lambda of: of.machine.kv.revision,
+        lambda of: of.state.kv.revision,
     ),
     Figure(
         "etcd_debugging_mvcc_compact_revision",
         "gauge",
         "Revision up to which history was compacted.",
-        lambda of: of.machine.kv.compact_revision,
+        lambda of: of.state.kv.compact_revision,
     ),
     Figure(
         "etcd_debugging_mvcc_watcher_total",
         "gauge",
         "Watchers of v3.",
-        lambda of: of.machine.hub.watchers_count,
+        lambda of: of.local.hub.watchers_count,
     ),
     Figure(
         "etcd_debugging_mvcc_pending_events_total",
         "gauge",
         "Events that slow watchers have yet to get.",
-        lambda of: sum(stream.pending_count for stream in of.watch.streams),
+        lambda of: sum(s.lagging.count_pending(of.state.kv.revision) for s in of.watch.streams),
     ),
     Figure(
         "etcd_debugging_mvcc_db_compaction_keys_total",
@@ -247,13 +251,13 @@ FIGURES: Final = (
         "etcd_debugging_store_expires_total",
         "counter",
         "Keys of v2 whose time was over.",
-        lambda of: of.machine.counts_v2.get(("expire", True), 0),
+        lambda of: of.local.counts_v2.get(("expire", True), 0),
     ),
     Figure(
         "etcd_debugging_store_watchers",
         "gauge",
         "Watchers of v2.",
-        lambda of: of.machine.history_v2.waiters_count,
+        lambda of: of.local.history_v2.waiters_count,
     ),
     Figure(
         "etcd_network_client_grpc_received_bytes_total",
@@ -372,7 +376,7 @@ def _standby(sources: MetricSources) -> Iterator[str]:
     progress = sources.standby.report()
     if progress is None:
         return
-    behind = max(progress.source_revision - sources.machine.kv.revision, 0)
+    behind = max(progress.source_revision - sources.state.kv.revision, 0)
     yield from _head(f"{name}_behind_revisions", "gauge", "Revisions behind the primary.")
     yield f"{name}_behind_revisions {behind}"
     yield from _head(f"{name}_behind_seconds", "gauge", "Seconds behind the primary.")
@@ -415,7 +419,7 @@ def _reach(sources: MetricSources) -> Iterator[str]:
 def _alarms(sources: MetricSources) -> Iterator[str]:
     name = "etcd_debugging_server_alarms"
     yield from _head(name, "gauge", "Alarms that are raised, of every member: 1 or 0.")
-    active = sources.machine.alarms.active  # one stops writes even if its ID is no member's
+    active = sources.state.alarms.active  # one stops writes even if its ID is no member's
     for member in sorted(
         {*sources.consensus.membership.members, *(member for member, _ in active)}
     ):

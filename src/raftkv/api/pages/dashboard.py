@@ -34,7 +34,8 @@ from raftkv.api.scheduler import Scheduler
 from raftkv.api.settings import ApiSettings
 from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
 from raftkv.replica.state import standby
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.local import LocalState
+from raftkv.replica.state.replicated import ReplicatedState
 
 PREFIX: Final = "/dashboard"
 STATE: Final = f"{PREFIX}/state"
@@ -62,7 +63,8 @@ class Dashboard:
     """Serves the page and its data."""
 
     consensus: Consensus
-    machine: Machine
+    state: ReplicatedState
+    local: LocalState
     metrics: Metrics
     backend: Backend
     peers: PeerHealth
@@ -108,7 +110,7 @@ class Dashboard:
 
     def _respond_state(self, request: HttpRequest, caller: Caller, reply: HttpReply) -> None:
         del request
-        user = self.authorizer.identify(caller).name if self.machine.auth.enabled else ""
+        user = self.authorizer.identify(caller).name if self.state.auth.enabled else ""
         _respond(reply, {**self.describe(), "user": user, "hasToken": bool(caller.token)})
 
     def _respond_history(self, request: HttpRequest, caller: Caller, reply: HttpReply) -> None:
@@ -138,7 +140,7 @@ class Dashboard:
 
     def describe(self) -> dict[str, Any]:
         """This member's state as the page wants it; times in milliseconds, sizes in bytes."""
-        metrics, machine = self.metrics, self.machine
+        metrics, state = self.metrics, self.state
         progress = self.consensus.status.progress()
         members = []
         for member_id, member in sorted(
@@ -174,19 +176,19 @@ class Dashboard:
             "commit": self.consensus.status.commit_index,
             "applied": self.consensus.status.applied_index,
             "pending": self.consensus.status.pending_count,
-            "revision": machine.kv.revision,
-            "keys": machine.kv.index.live_count,
-            "watchers": machine.hub.watchers_count + machine.history_v2.waiters_count,
-            "leases": len(machine.lessor.leases),
+            "revision": state.kv.revision,
+            "keys": state.kv.index.live_count,
+            "watchers": self.local.hub.watchers_count + self.local.history_v2.waiters_count,
+            "leases": len(state.lessor.leases),
             "sizeBytes": self.backend.size_bytes(),
             "usedBytes": self.backend.used_bytes(),
             "quotaBytes": self.settings.limits.quota_bytes,
             "members": members,
-            "part": standby.describe(machine.standby),
-            "isStoppedByStandby": machine.alarms.is_stopped,
+            "part": standby.describe(state.standby),
+            "isStoppedByStandby": state.alarms.is_stopped,
             "alarms": [
                 {"member": f"{member_id:x}", "type": AlarmType.name_of(kind)}
-                for member_id, kind in sorted(machine.alarms.active)
+                for member_id, kind in sorted(state.alarms.active)
             ],
             "minute": metrics.activity.describe() | metrics.traffic.describe(60),
         }

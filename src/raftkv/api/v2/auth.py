@@ -20,7 +20,7 @@ from raftkv.auth.passwords import hash_password
 from raftkv.auth.v2_state import ROOT, V2Auth, V2AuthError, V2AuthOp, is_empty, kv_of
 from raftkv.replica.codecs.commands import encode_v2_auth
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 
 PREFIX: Final = "/v2/auth/"
 _ERRORS: Final = 400
@@ -50,7 +50,7 @@ class V2AuthService:
     """Serves v2's users and roles to senders that ``V2Access`` has admitted."""
 
     consensus: Consensus
-    machine: Machine
+    state: ReplicatedState
     access: V2Access
     proposer: Proposer
     scheduler: Scheduler
@@ -148,7 +148,7 @@ class V2AuthService:
             self._respond(reply, *result)
 
     def _get(self, reply: HttpReply, family: str, name: str) -> None:
-        self._respond(reply, *_describe(self.machine.v2_auth, family, name))
+        self._respond(reply, *_describe(self.state.v2_auth, family, name))
 
 
 def _read(family: str, data: bytes) -> dict[str, Any] | None:

@@ -13,7 +13,7 @@ from etcdwire.data_classes import changeable
 from raftkv.api.interfaces import Consensus
 from raftkv.api.measures.counters import Metrics, PeerMetrics
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.local import LocalState
 
 PREFIX: Final = "/v2/stats/"
 _NAMES: Final = ("self", "leader", "store")
@@ -29,7 +29,7 @@ class V2StatsService:
     """Serves v2's statistics."""
 
     consensus: Consensus
-    machine: Machine
+    local: LocalState
     metrics: Metrics
     name: str
 
@@ -89,14 +89,14 @@ class V2StatsService:
         return {"leader": f"{self.consensus.member_id:x}", "followers": followers}
 
     def _describe_store(self) -> dict[str, Any]:
-        counts = self.machine.counts_v2
+        counts = self.local.counts_v2
         document: dict[str, Any] = {}
         for name in ("gets", "sets", "delete", "update", "create", "compareAndSwap",
                      "compareAndDelete"):  # fmt: skip
             document[f"{name}Success"] = counts.get((name, True), 0)
             document[f"{name}Fail"] = counts.get((name, False), 0)
         document["expireCount"] = counts.get(("expire", True), 0)
-        document["watchers"] = self.machine.history_v2.waiters_count
+        document["watchers"] = self.local.history_v2.waiters_count
         return document
 
 

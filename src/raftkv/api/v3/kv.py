@@ -32,7 +32,8 @@ from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.api.v3.reads import RangeReader
 from raftkv.auth import policy
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.local import LocalState
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import find_read_refusal
 from raftkv.store.txn import (
     check_compares,
@@ -47,7 +48,7 @@ _PUT: Final = bytes((CommandKind.PUT,))
 _DELETE_RANGE: Final = bytes((CommandKind.DELETE_RANGE,))
 _TXN: Final = bytes((CommandKind.TXN,))
 _GROWS, _OTHER = Write.GROWS, Write.OTHER  # an enum's member is slow to look up
-_EXPECTED_BYTES_MAX: Final = 64 << 10
+_CACHED_BYTES_MAX: Final = 64 << 10
 """A longer transaction is decoded again when it is applied, because thousands may be pending."""
 _SERIALIZABLE: Final = b"\x38\x01"
 """Field 7 of a ``RangeRequest``. It can be appended, because a field's last value counts."""
@@ -60,7 +61,8 @@ _Prepare = Callable[[Call, bytes, UsualTxn | None], tuple[bytes, Write] | None]
 class KVService:
     """Put, DeleteRange, Txn, Range and Compact."""
 
-    machine: Machine
+    state: ReplicatedState
+    local: LocalState
     proposer: Proposer
     reader: RangeReader
     barrier: ReadBarrier
@@ -111,7 +113,8 @@ class KVService:
         if call.identity is not None:
             policy.check_txn(call.identity.rights, request)
         if isinstance(request, tuple):
-            has_puts, kept_bytes_max = request[3], _EXPECTED_BYTES_MAX
+            _guards, _success, _failure, has_puts = request
+            kept_bytes_max = _CACHED_BYTES_MAX
         else:
             if len(data) > self.limits.max_request_bytes:
                 raise errors.REQUEST_TOO_LARGE.copy()
@@ -123,7 +126,7 @@ class KVService:
             kept_bytes_max = wire_limits.TXN_BYTES_MAX
         command = _TXN + data
         if len(data) <= kept_bytes_max:
-            self.machine.expect(command, request)
+            self.local.cache_txn(command, request)
         return command, _GROWS if has_puts else _OTHER
 
     def _decode_txn(self, data: bytes) -> TxnRequest:
@@ -164,7 +167,7 @@ class KVService:
             for call, _, _ in batch:
                 refuse(call, RequestError(Code.INVALID_ARGUMENT, f"raftkv: {error}"))
             return
-        is_retired = find_read_refusal(self.machine.standby) is not None
+        is_retired = find_read_refusal(self.state.standby) is not None
         if self.barrier.freshness.is_within(age_s) and not is_retired:
             batch = [(call, data + _SERIALIZABLE, None) for call, data, _ in batch]
         self.range(batch, refuse)

@@ -54,7 +54,8 @@ from raftkv.api.interfaces import Admission, Consensus, StandbyControl
 from raftkv.api.proposer import Proposer
 from raftkv.api.scheduler import Scheduler
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.local import LocalState
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import (
     COPY_INCOMPLETE,
     Phase,
@@ -64,7 +65,6 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.values import NO_MEMBER
 from raftkv.watch.change_readers import ChangeReaders
-from raftkv.watch.feed import Feed
 
 GATHER_S: Final = 0.05
 GATHERS_MAX: Final = 20
@@ -96,7 +96,8 @@ class StandbyService:
     """The change feed, a standby's status, and both sides of a switchover."""
 
     consensus: Consensus
-    machine: Machine
+    state: ReplicatedState
+    local: LocalState
     proposer: Proposer
     barrier: ReadBarrier
     headers: ResponseHeaders
@@ -120,7 +121,7 @@ class StandbyService:
             self.proposer.propose(call, data)
 
     def _find_write_obstacle(self) -> str:
-        alarms = self.machine.alarms
+        alarms = self.state.alarms
         if alarms.is_stopped:
             return (
                 STOP_LEFT
@@ -142,7 +143,7 @@ class StandbyService:
 
     def status(self, call: Call, data: bytes) -> None:
         # The level that this raises never falls again: with users switched on it is root's to raise.
-        is_root = not self.machine.auth.enabled or (
+        is_root = not self.state.auth.enabled or (
             isinstance(call, GuardedCall) and call.is_from_root()
         )
         if decode_request(StandbyStatusRequest, data).is_standby and is_root:
@@ -172,10 +173,10 @@ class StandbyService:
         )
 
     def _answer_changes(self, call: Call, start_revision: int, waits: int) -> None:
-        kv = self.machine.kv
+        kv = self.state.kv
         if kv.refusal is not None:
             call.fail(kv.refusal)
-        elif is_unidentified(self.machine, call):
+        elif is_unidentified(self.state, call):
             call.fail(AUTH_OLD_REVISION)
         elif start_revision > kv.revision and waits:
             later = partial(self._answer_changes, call, start_revision, waits - 1)
@@ -186,22 +187,21 @@ class StandbyService:
             self._send_changes(call, start_revision)
 
     def _send_changes(self, call: Call, start_revision: int) -> None:
-        machine = self.machine
-        if machine.feed is None:
-            machine.feed = Feed(machine.kv.revision)
-        pieces = machine.feed.read(start_revision, limits.CHANGES_BYTES)
+        kv = self.state.kv
+        feed = self.local.open_feed(kv.revision)
+        pieces = feed.read(start_revision, limits.CHANGES_BYTES)
         if pieces:
-            next_revision = machine.feed.find_next(start_revision, len(pieces))
+            next_revision = feed.find_next(start_revision, len(pieces))
         else:  # the feed may have what is compacted, the store has not
-            if start_revision < machine.kv.compact_revision:
+            if start_revision < kv.compact_revision:
                 call.fail(COMPACTED)
                 return
-            rows = _take_revisions(machine.kv.history(start_revision))
+            rows = _take_revisions(kv.history(start_revision))
             pieces = [encode_rows(rows)]
             next_revision = revision_of(rows[-1]) + 1 if rows else start_revision
         self.change_readers.note_answer(start_revision, next_revision)
         size = sum(map(len, pieces))
-        state = machine.standby
+        state = self.state.standby
         is_settled = state.phase in (
             Phase.PRIMARY,
             Phase.FOLLOWING,
@@ -218,20 +218,20 @@ class StandbyService:
 
     def grants(self, call: Call, data: bytes) -> None:
         """Return the granted TTLs of leases. They belong to the changes, so a retired cluster serves them too."""
-        asked, machine = decode_request(GrantsRequest, data).leases, self.machine
-        if machine.kv.refusal is not None:
-            call.fail(machine.kv.refusal)
+        asked, state = decode_request(GrantsRequest, data).leases, self.state
+        if state.kv.refusal is not None:
+            call.fail(state.kv.refusal)
             return
-        found = map(machine.lessor.leases.get, asked)
+        found = map(state.lessor.leases.get, asked)
         seconds = [lease.granted_s if lease is not None else 0 for lease in found]
         call.ok(encode(GrantsResponse(self.headers.make(), seconds)))
 
     def users(self, call: Call, data: bytes) -> None:
         """All users and roles. This saves a standby the download of a snapshot."""
         decode_request(UsersRequest, data)
-        if (refusal := self.machine.kv.refusal) is not None:  # a standby that is being filled
+        if (refusal := self.state.kv.refusal) is not None:  # a standby that is being filled
             raise refusal.copy()
-        rows = [KeyValue(key, value=row) for key, row in self.machine.auth.rows()]
+        rows = [KeyValue(key, value=row) for key, row in self.state.auth.rows()]
         call.ok(encode(UsersResponse(self.headers.make(), rows)))
 
     def _switch_over(self, call: Call, answer: Callable[[float], None], *, dry_run: bool) -> None:
@@ -252,7 +252,7 @@ class StandbyService:
         request = decode_request(PromoteRequest, data)
 
         def answer(pause_s: float) -> None:
-            revision = 0 if request.dry_run else self.machine.standby.promoted_at
+            revision = 0 if request.dry_run else self.state.standby.promoted_at
             pause_us = int(pause_s * 1e6)
             call.ok(
                 encode(PromoteResponse(self.headers.make(), revision, pause_us, request.dry_run))
@@ -271,8 +271,8 @@ class StandbyService:
         decode_request(RehearseRequest, data)
 
         def answer(pause_s: float) -> None:
-            auth, progress = self.machine.auth, self.standby.report()
-            behind = max(progress.source_revision - self.machine.kv.revision, 0) if progress else 0
+            auth, progress = self.state.auth, self.standby.report()
+            behind = max(progress.source_revision - self.state.kv.revision, 0) if progress else 0
             found = int(pause_s * 1e6), behind, len(auth.users), auth.enabled
             call.ok(encode(RehearseResponse(self.headers.make(), *found)))
 
@@ -280,18 +280,18 @@ class StandbyService:
 
     def _has_ending_lease(self) -> bool:
         """A successor would give it its full time again, with only the rest of its keys."""
-        return any(lease.is_ending for lease in self.machine.lessor.leases.values())
+        return any(lease.is_ending for lease in self.state.lessor.leases.values())
 
     def hand_over(self, call: Call, data: bytes) -> None:
         """Stop taking writes, and respond with the final revision."""
         request = decode_request(HandOverRequest, data)
-        if self.machine.standby.phase == Phase.PRIMARY and self._has_ending_lease():
+        if self.state.standby.phase == Phase.PRIMARY and self._has_ending_lease():
             raise LEASE_ENDING.copy()
 
         def answer(_: bytes) -> None:
             # Not the command's result: others of the same entry may have followed, also another standby's,
             # whose handing over has the same number.
-            revision, state = self.machine.kv.revision, self.machine.standby
+            revision, state = self.state.kv.revision, self.state.standby
             if (state.other, state.source_id) != (request.successor, request.successor_id):
                 call.fail(OVERTAKEN.copy())
                 return

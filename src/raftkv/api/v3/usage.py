@@ -23,7 +23,7 @@ from raftkv.api.interfaces import AuditFound, AuditSearch, Samples
 from raftkv.api.measures.request_counts import RequestCounts
 from raftkv.api.scheduler import Scheduler
 from raftkv.auth import policy
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.store.upkeep.usage import UsageCount
 
 DEPTH_MAX: Final = 100
@@ -66,7 +66,7 @@ class _CountingSink:
 class UsageService:
     """Reports what uses this member."""
 
-    machine: Machine
+    state: ReplicatedState
     headers: ResponseHeaders
     auditor: Auditor
     scheduler: Scheduler
@@ -156,8 +156,8 @@ class UsageService:
         if call.identity is not None:
             everything = m.RangeRequest(request.prefix or b"\0", prefix_end(request.prefix))
             policy.check_range(call.identity.rights, everything)
-        if self.machine.kv.refusal is not None:  # the keys are yet to come
-            raise self.machine.kv.refusal.copy()
+        if self.state.kv.refusal is not None:  # the keys are yet to come
+            raise self.state.kv.refusal.copy()
         _KeyCount(self, call, request).step()
 
 
@@ -167,21 +167,21 @@ class _KeyCount:
     def __init__(self, service: UsageService, call: Call, request: UsageRequest) -> None:
         self._service = service
         self._call = LongCall(call)
-        self._store = service.machine.kv
-        self._count = UsageCount(self._store, service.machine.lessor.key_lease, request)
+        self._store = service.state.kv
+        self._count = UsageCount(self._store, service.state.lessor.key_lease, request)
         self._end_s = time.monotonic() + PAGE_S
 
     def step(self) -> None:
         service, store = self._service, self._store
         if not self._call.is_open:
             return
-        if service.machine.kv is not store:  # a snapshot took its place
+        if service.state.kv is not store:  # a snapshot took its place
             self._call.fail(TIMEOUT)
         elif self._count.step():
             header = service.headers.make()
             groups = list(self._count.groups.values())
             call = self._call.end()
-            if is_unidentified(service.machine, call):
+            if is_unidentified(service.state, call):
                 call.fail(AUTH_OLD_REVISION)
             else:
                 call.ok(encode(UsageResponse(header, groups, self._count.next_key)))

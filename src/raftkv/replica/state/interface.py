@@ -10,7 +10,7 @@ from raftkv.values import Index, Term
 
 
 class StateMachine(Protocol):
-    """The replicated state (``machine.Machine``). Called strictly in log order, each accepted batch exactly once."""
+    """Implemented by ``machine.Machine``. Called strictly in log order, each accepted batch exactly once."""
 
     @property
     def lessor(self) -> Lessor:

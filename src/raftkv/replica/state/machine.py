@@ -1,8 +1,7 @@
-"""The replicated state machine: v3 store, v2 tree, users, and those who watch.
+"""The state machine: applies commands to the replicated state, and notifies the local state.
 
-``apply`` looks at the command and the state, at nothing else. Results: v3 commands give
-``(revision, response without header)``, v2 commands an ``EventV2``; an error is a value here
-(``RequestError``, ``V2Error``), because it is the deterministic outcome of an entry.
+A result depends only on the command and the replicated state. v3 commands return ``(revision, response
+without header)``, and v2 commands an ``EventV2``. Errors are deterministic too, so they are returned.
 """
 
 from __future__ import annotations
@@ -13,7 +12,6 @@ from itertools import groupby
 from typing import Final
 from zlib import crc32
 
-from etcdwire.data_classes import changeable
 from etcdwire.errors import (
     AUTH_NOT_ENABLED,
     AUTH_OLD_REVISION,
@@ -25,16 +23,13 @@ from etcdwire.errors import (
     RequestError,
 )
 from etcdwire.hot import decode_put, split_put
-from etcdwire.messages import DeleteRangeRequest, TxnRequest
+from etcdwire.messages import DeleteRangeRequest
 from etcdwire.protobuf import decode
-from etcdwire.usual_txn import UsualTxn, read_usual_txn
+from etcdwire.usual_txn import read_usual_txn
 from raftkv.auth.rights import Rights
-from raftkv.auth.state import REQUESTS, AuthOp, AuthState
-from raftkv.auth.tokens import SimpleTokens
-from raftkv.auth.v2_state import Answer, V2Auth, V2AuthError, V2AuthOp
-from raftkv.backend.schema import Table
-from raftkv.lease.lessor import Expired, Lessor, Revoked
-from raftkv.replica import limits
+from raftkv.auth.state import REQUESTS, AuthOp
+from raftkv.auth.v2_state import Answer, V2AuthError, V2AuthOp
+from raftkv.lease.lessor import Expired, Revoked
 from raftkv.replica.codecs.commands import (
     CLIENT_KINDS,
     CommandKind,
@@ -55,24 +50,17 @@ from raftkv.replica.codecs.commands import (
     split_set,
 )
 from raftkv.replica.members.levels import CHAIN_OVER_ALL, FIRST_LEVEL, REFRESH_BY_SET
-from raftkv.replica.state.standby import (
-    COPY_INCOMPLETE,
-    Phase,
-    StandbyState,
-    apply_standby,
-    has_broken_off,
-    refuse_command,
-)
+from raftkv.replica.state.local import LocalState
+from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.standby import Phase, has_broken_off, refuse_command
+from raftkv.replica.state.standby_commands import apply_standby
+from raftkv.replica.state.unflushed import Unflushed
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import Change, KeyValueStore, main_revision
 from raftkv.store.txn import apply_delete, apply_put, apply_txn, has_puts, leases_of
-from raftkv.store.upkeep.alarms import Alarms
 from raftkv.store.v2.errors import RAFT_INTERNAL, V2Error
-from raftkv.store.v2.tree import EventV2, TreeV2
+from raftkv.store.v2.tree import EventV2
 from raftkv.values import Index, Term
-from raftkv.watch.feed import Feed
-from raftkv.watch.history_v2 import HistoryV2
-from raftkv.watch.hub import Watcher, WatchHub
 
 _KEY_SPACE_KINDS: Final = frozenset(
     {
@@ -112,203 +100,62 @@ _ACTIONS: Final = {
 }
 """As ``/v2/stats/store`` names them."""
 _SHRINKING: Final = frozenset({MethodV2.DELETE, MethodV2.COMPARE_AND_DELETE})
-_NO_SCRUB: Final = (Index(0), 0)
-
-
-@changeable
-class Unflushed:
-    """The changes that ``server.disks.writing.flushing.Flushing.flush`` has yet to write to the backend."""
-
-    rows: list[Change]
-    v2: dict[int, bytes | None]
-    others: list[tuple[Table, bytes, bytes | None]]
-    is_anew: bool = False
-    """Whether all rows of keys that were flushed before go."""
 
 
 class Machine:
-    """One member's replicated state."""
+    """Implements ``StateMachine``. Code that only reads gets ``state`` or ``local`` instead."""
 
-    def __init__(
-        self,
-        kv: KeyValueStore,
-        tree: TreeV2,
-        auth: AuthState | None = None,
-        alarms: Alarms | None = None,
-        lessor: Lessor | None = None,
-        v2_auth: V2Auth | None = None,
-        standby: StandbyState | None = None,
-    ) -> None:
-        self.kv = kv
-        self.tree = tree
-        self.auth = auth or AuthState()
-        self.v2_auth = v2_auth or V2Auth()
-        self.alarms = alarms or Alarms()
-        self.lessor = lessor or Lessor()
-        kv.leases = self.lessor
-        self.is_guarded = False
-        """Whether commands have to be looked at: auth is on, an alarm, or it is a standby."""
-        self.standby = standby or StandbyState()
-        self.is_emptied = False
-        """Whether the keys of before were forgotten since the last flush."""
-        self.stranded: list[Watcher] | None = None
-        """Not None when all watches have to end: the owner ends them, and those of before."""
-        self.tokens = SimpleTokens()
-        self.hub = WatchHub(self._row)
-        self.feed: Feed | None = None
-        """For who takes all changes; None while nobody does."""
-        self.history_v2 = HistoryV2(tree.index)
-        self._rows: list[Change] = []
-        """Until ``server.disks.writing.flushing.Flushing.flush`` takes them with ``take_unflushed``."""
+    def __init__(self, state: ReplicatedState) -> None:
+        self.state = state
+        self.local = LocalState(state)
+        self.unflushed = Unflushed(state)
+        self.lessor = state.lessor
         self.chain = 0
         self.chain_origin = 0
         self.level = FIRST_LEVEL
-        """See ``StateMachine``."""
-        self.counts_v2: dict[tuple[str, bool], int] = {}
-        """How often this member carried out a v2 action, by action and success."""
-        self.scrub = _NO_SCRUB
-        """Index and revision of the last wish to read all rows again. It ends with these rows: the
-        owner may look many entries later, when another history has the same revision.
-        """
         self._index = Index(0)
         self._term = Term(0)
         self._is_answered = True
-        self._expected: dict[bytes, TxnRequest | UsualTxn] = {}
-        """See ``expect``."""
-        self.note_standby()
-
-    def _note_guards(self) -> None:
-        self.lessor.is_held = self.alarms.is_stopped
-        self.is_guarded = (
-            self.auth.enabled
-            or bool(self.alarms.active)
-            or self.v2_auth.enabled
-            or self.standby.phase != Phase.PRIMARY
-            or self.kv.refusal is not None
-        )
-
-    def note_standby(self) -> None:
-        """Follow ``standby``: what may be read, and whether leases expire."""
-        phase = self.standby.phase
-        self.kv.refusal = COPY_INCOMPLETE if phase == Phase.COPYING else None
-        self.lessor.is_frozen = phase != Phase.PRIMARY
-        self._note_guards()
-
-    def await_copy(self) -> None:
-        """Answer no reads for now: the keys of another cluster are to come.
-
-        Only this member knows, so whatever is applied ends it: all have to find the same.
-        """
-        self.kv.refusal = COPY_INCOMPLETE
-        self._note_guards()
-
-    def _row(self, row_id: int) -> bytes:
-        return self.kv.rows.get(row_id)
+        state.kv.leases = state.lessor
+        state.update_guards()
 
     def replace(self, other: Machine) -> None:
-        """Go on from an installed snapshot; watchers stay and are caught up by their owner.
-
-        Unless the entries that it spares this member include a copy of another cluster.
-        """
-        self.history_v2.go_on(other.history_v2, self.tree.index)
-        self.kv, self.feed, self.scrub = other.kv, None, _NO_SCRUB
-        self.tree.dissolve()
-        self.tree = other.tree
-        # Its hub refers back to it, and that cycle would keep it alive: see ADR 17.
-        other.hub = WatchHub(other.kv.rows.get)
-        is_other_history = has_broken_off(self.standby, other.standby)
+        """Continue from an installed snapshot. The caller makes the watchers catch up."""
+        state, local, new = self.state, self.local, other.state
+        local.history_v2.go_on(other.local.history_v2, state.tree.index)
+        is_other_history = has_broken_off(state.standby, new.standby)
         if is_other_history:
-            self.stranded = self.stranded or []
-        if is_other_history or other.auth.revision != self.auth.revision:
-            self.tokens.clear()  # some are perhaps of who has another password by now, or is gone
-        self.auth = other.auth
-        self.v2_auth = other.v2_auth
-        self.alarms = other.alarms
-        self.lessor = other.lessor
-        self.chain = other.chain
-        self.chain_origin = other.chain_origin
-        self.standby = other.standby
-        self.is_emptied = False
-        self.note_standby()
-        self._rows = []
+            local.must_end_watches = True
+        if is_other_history or new.auth.revision != state.auth.revision:
+            local.tokens.clear()  # a user may be gone, or have a new password
+        state.tree.dissolve()
+        state.tree, state.auth, state.v2_auth = new.tree, new.auth, new.v2_auth
+        state.alarms, state.lessor, state.standby = new.alarms, new.lessor, new.standby
+        self.chain, self.chain_origin = other.chain, other.chain_origin
+        self._use_store(new.kv, is_anew=False)
+        state.update_guards()
 
-    def expect(self, command: bytes, request: TxnRequest | UsualTxn) -> None:
-        """Keep a transaction of this member's client: it was decoded to be checked, and is needed
-        again when it is committed. It is not to be changed.
-        """
-        if len(self._expected) >= limits.EXPECTED_MAX:
-            self._expected.clear()  # of some nothing was heard again
-        self._expected[command] = request
-
-    def take_unflushed(self, *, with_v2: bool = True) -> Unflushed:
-        """Hand over everything since the last call; without v2's nodes these stay for the next one."""
-        others = [(Table.AUTH, key, row) for key, row in self.auth.writes.items()]
-        others += [(Table.AUTH, key, row) for key, row in self.v2_auth.writes.items()]
-        others += [(Table.ALARMS, key, row) for key, row in self.alarms.writes.items()]
-        others += [
-            (Table.LEASES, lease_id.to_bytes(8, "big", signed=True), row)
-            for lease_id, row in self.lessor.writes.items()
-        ]
-        taken = Unflushed(self._rows, {}, others, self.is_emptied)
-        if with_v2:
-            taken.v2, self.tree.writes = self.tree.writes, {}
-        self._rows = []
-        self.is_emptied = False
-        self.auth.writes = {}
-        self.v2_auth.writes = {}
-        self.alarms.writes = {}
-        self.lessor.writes = {}
-        return taken
-
-    def count_unflushed(self, *, deletions: bool) -> int:
-        """Rows of v3 that a flush would write, of one kind."""
-        return sum(bool(change.row_id & 1) == deletions for change in self._rows)
-
-    @property
-    def unflushed_revisions(self) -> int:
-        """How many rows of revisions a flush would write."""
-        return len(self._rows)
-
-    @property
-    def unflushed_count(self) -> int:
-        """How many rows of keys, of both kinds, a flush would write."""
-        return len(self._rows) + len(self.tree.writes)
-
-    @property
-    def has_unflushed(self) -> bool:
-        """Whether a flush would write rows."""
-        return bool(self.tree.writes) or self._has_others_unflushed
-
-    @property
-    def has_only_v2_unflushed(self) -> bool:
-        """Whether it would write nodes of v2 and nothing else."""
-        return bool(self.tree.writes) and not self._has_others_unflushed
-
-    @property
-    def _has_others_unflushed(self) -> bool:
-        return bool(
-            self._rows
-            or self.auth.writes
-            or self.v2_auth.writes
-            or self.alarms.writes
-            or self.lessor.writes
-        )
+    def _use_store(self, kv: KeyValueStore, *, is_anew: bool) -> None:
+        """Replace the v3 store, and drop everything that refers to its revisions."""
+        self.lessor = self.state.lessor
+        kv.leases = self.lessor
+        self.state.kv = kv
+        self.local.feed, self.local.scrub = None, (Index(0), 0)
+        self.unflushed.rows, self.unflushed.is_anew = [], is_anew
 
     def apply(
         self,
         index: Index,
         term: Term,
         commands: Sequence[bytes],
-        local: bool,  # noqa: FBT001 - see StateMachine.apply
+        is_answered: bool,  # noqa: FBT001 - see StateMachine.apply
         /,
     ) -> Sequence[object]:
         """Apply one batch (see ``StateMachine.apply``)."""
-        self._index = index
-        self._is_answered = local
-        self._term = term
-        if self.kv.refusal is not None:
-            self.note_standby()  # see ``await_copy``: first, as all have to choose the same way
-        apply = self._apply_guarded if self.is_guarded else self._apply_one
+        self._index, self._term, self._is_answered = index, term, is_answered
+        if self.state.kv.refusal is not None:
+            self.state.update_guards()  # undo ``await_copy``: all members must take the same path
+        apply = self._apply_guarded if self.state.is_guarded else self._apply_one
         return [apply(command) for command in commands]
 
     def _apply_guarded(self, command: bytes) -> object:
@@ -318,12 +165,12 @@ class Machine:
         every member, so the check still holds exactly while the revision is the same; otherwise
         nothing is done and the proposer checks again.
         """
-        if self.standby.phase != _PRIMARY:
-            refused = refuse_command(self.standby, command, self.tree.index)
+        if self.state.standby.phase != _PRIMARY:
+            refused = refuse_command(self.state.standby, command, self.state.tree.index)
             if refused is not None:
                 return refused
         kind = command[0]
-        v2_auth = self.v2_auth
+        v2_auth = self.state.v2_auth
         if kind == _V2_CHECKED:
             revision, command = decode_v2_checked(command)
             kind = command[0]
@@ -334,16 +181,16 @@ class Machine:
         elif kind == _AS_USER:
             name, revision, command = decode_as_user(command)
             kind = command[0]
-            if self.auth.enabled:
-                if revision != self.auth.revision:
+            if self.state.auth.enabled:
+                if revision != self.state.auth.revision:
                     return AUTH_OLD_REVISION
                 if self.lessor.leases and kind in _LEASE_USERS:
-                    rights = self.auth.rights_of(name)
+                    rights = self.state.auth.rights_of(name)
                     if rights is None or not self._may_use_leases(rights, kind, command):
                         return PERMISSION_DENIED
-        elif kind in CLIENT_KINDS and self.auth.enabled:
+        elif kind in CLIENT_KINDS and self.state.auth.enabled:
             return USER_EMPTY  # proposed before auth was on
-        if self.alarms.active:
+        if self.state.alarms.active:
             refusal = self._find_alarm(kind, command)
             if refusal is not None:
                 return refusal
@@ -360,7 +207,8 @@ class Machine:
         if kind == _PUT:
             lease_ids = {decode_put(command[1:]).lease}
         elif kind == _TXN and (usual := read_usual_txn(command[1:])) is not None:
-            lease_ids = {lease for _, _, _, lease in usual[1] + usual[2]}
+            _guards, success, failure, _has_puts = usual
+            lease_ids = {lease for _, _, _, lease in success + failure}
         elif kind == _TXN:
             lease_ids = leases_of(decode_logged_txn(command))
         else:
@@ -370,16 +218,16 @@ class Machine:
 
     def _find_alarm(self, kind: int, command: bytes) -> object:
         """Why an alarm forbids a command; None when it does not."""
-        if self.alarms.is_corrupt and kind in _KEY_SPACE_KINDS:
+        if self.state.alarms.is_corrupt and kind in _KEY_SPACE_KINDS:
             return CORRUPT
-        if not self.alarms.is_full:
+        if not self.state.alarms.is_full:
             return None
         if kind in (CommandKind.PUT, CommandKind.LEASE_GRANT):
             return NO_SPACE
         if kind == CommandKind.TXN and has_puts(decode_logged_txn(command)):
             return NO_SPACE
         if kind == CommandKind.V2 and decode_v2(command).method not in _SHRINKING:
-            return V2Error(RAFT_INTERNAL, NO_SPACE.message, self.tree.index)
+            return V2Error(RAFT_INTERNAL, NO_SPACE.message, self.state.tree.index)
         return None
 
     def _apply_one(self, command: bytes) -> object:
@@ -392,20 +240,20 @@ class Machine:
             if kind == _TXN:
                 return self._apply_txn(command)
             if kind == CommandKind.DELETE_RANGE:
-                self.kv.begin()
-                body = apply_delete(self.kv, decode(DeleteRangeRequest, command[1:]))
-                revision = self.kv.commit()
+                self.state.kv.begin()
+                body = apply_delete(self.state.kv, decode(DeleteRangeRequest, command[1:]))
+                revision = self.state.kv.commit()
                 self._publish(revision)
                 return revision, body
             if kind in (CommandKind.COMPACT, CommandKind.MEMBER_COMPACT):
-                self.kv.compact(decode_compact(command))
-                return self.kv.revision, b""
+                self.state.kv.compact(decode_compact(command))
+                return self.state.kv.revision, b""
             if kind == CommandKind.V2_EXPIRE:
-                expired = self.tree.expire(decode_expire(command))
+                expired = self.state.tree.expire(decode_expire(command))
                 for event in expired:
-                    self.history_v2.notify(event)
+                    self.local.history_v2.notify(event)
                     self._chain_v2(event)
-                    self.count_v2("expire", is_success=True)
+                    self.local.count_v2("expire", is_success=True)
                 return expired
             if kind == CommandKind.AS_USER:  # auth was switched off meanwhile
                 return self._apply_one(decode_as_user(command)[2])
@@ -420,19 +268,19 @@ class Machine:
             if kind in (CommandKind.ALARM, CommandKind.MEMBER_ALARM):
                 return self._apply_alarm(command)
             if kind == CommandKind.SCRUB:
-                self.scrub = (self._index, self.kv.revision)
+                self.local.scrub = (self._index, self.state.kv.revision)
                 return None
             if kind in _LEASE_KINDS:
                 return self._apply_lease(kind, command)
             if kind == CommandKind.STANDBY:
-                self._chain_other(command[:64], self.kv.revision)
+                self._chain_other(command[:64], self.state.kv.revision)
                 return apply_standby(self, self._index, command[1:])
         except (RequestError, V2Error, V2AuthError) as error:
             return error.with_traceback(None)  # a result outlives the frames that it came through
         raise ValueError(f"unknown command kind {kind}: a newer version wrote it")
 
     def _apply_put(self, command: bytes) -> tuple[int, bytes]:
-        kv = self.kv
+        kv = self.state.kv
         usual = split_put(command, 1)
         if usual is None:
             kv.begin()
@@ -445,29 +293,29 @@ class Machine:
         key, key_field, value = usual  # faster than a call with a star
         change = kv.put_and_commit(key, key_field, value)
         self.chain = crc32(change.row, self.chain)
-        self._rows.append(change)
-        if self.hub.watchers_count or self.feed is not None:
+        self.unflushed.rows.append(change)
+        if self.local.hub.watchers_count or self.local.feed is not None:
             self._announce((change,), kv.revision)
         return kv.revision, b""
 
     def _apply_txn(self, command: bytes) -> tuple[int, bytes]:
         is_answered = self._is_answered
-        expected = self._expected.pop(command, None) if is_answered else None
-        txn = expected or read_usual_txn(command[1:])
+        cached = self.local.decoded_txns.pop(command, None) if is_answered else None
+        txn = cached or read_usual_txn(command[1:])
         txn = txn or decode_logged_txn(command, has_reads=is_answered)
-        result = apply_txn(self.kv, txn, is_answered=is_answered)
-        if self.kv.changes:
+        result = apply_txn(self.state.kv, txn, is_answered=is_answered)
+        if self.state.kv.changes:
             self._publish(result[0])
         return result
 
     def _publish(self, revision: int) -> None:
-        changes = self.kv.changes
+        changes = self.state.kv.changes
         if changes:
             for change in changes:
                 self.chain = crc32(change.row, self.chain)
-            self._rows.extend(changes)
-            self.kv.changes = []
-            if not self.hub.watchers_count and self.feed is None:
+            self.unflushed.rows.extend(changes)
+            self.state.kv.changes = []
+            if not self.local.hub.watchers_count and self.local.feed is None:
                 return
             if main_revision(changes[0].row_id) == revision:
                 self._announce(changes, revision)
@@ -476,18 +324,13 @@ class Machine:
                     self._announce(list(found), part)
 
     def _announce(self, changes: Sequence[Change], revision: int) -> None:
-        self.hub.notify(changes, revision)
-        if self.feed is not None and not self.feed.add(changes, revision):
-            self.feed = None
-
-    def count_v2(self, action: str, *, is_success: bool) -> None:
-        """Note a v2 action."""
-        counted = (action, is_success)
-        self.counts_v2[counted] = self.counts_v2.get(counted, 0) + 1
+        self.local.hub.notify(changes, revision)
+        if self.local.feed is not None and not self.local.feed.add(changes, revision):
+            self.local.feed = None
 
     def _apply_v2(self, data: bytes) -> EventV2:
         usual = split_set(data)
-        event = self.tree.replace(*usual) if usual is not None else None
+        event = self.state.tree.replace(*usual) if usual is not None else None
         action = "sets"
         if event is None:
             command = decode_v2(data)
@@ -495,15 +338,15 @@ class Machine:
             try:
                 event = self._change_tree(command)
             except V2Error:
-                self.count_v2(action, is_success=False)
+                self.local.count_v2(action, is_success=False)
                 raise
-        self.count_v2(action, is_success=True)
-        self.history_v2.notify(event)
+        self.local.count_v2(action, is_success=True)
+        self.local.history_v2.notify(event)
         self._chain_v2(event)
         return event
 
     def _change_tree(self, c: CommandV2) -> EventV2:
-        tree = self.tree
+        tree = self.state.tree
         method = c.method
         if method is MethodV2.SET:
             refresh = c.refresh and self.level >= REFRESH_BY_SET
@@ -547,48 +390,48 @@ class Machine:
 
     def _apply_auth(self, op: AuthOp, data: bytes) -> tuple[int, bytes]:
         request = decode(REQUESTS[op], data)
-        self.auth.apply(op, request)
-        self._chain_other(data, self.auth.revision)
-        self._note_guards()
+        self.state.auth.apply(op, request)
+        self._chain_other(data, self.state.auth.revision)
+        self.state.update_guards()
         if op is AuthOp.DISABLE:
-            self.tokens.clear()
+            self.local.tokens.clear()
         elif op in (AuthOp.USER_DELETE, AuthOp.USER_CHANGE_PASSWORD):
-            self.tokens.forget_user(request.name)  # type: ignore[attr-defined]
-        return self.kv.revision, b""
+            self.local.tokens.forget_user(request.name)  # type: ignore[attr-defined]
+        return self.state.kv.revision, b""
 
     def _apply_v2_auth(self, data: bytes) -> Answer:
-        answer = self.v2_auth.apply(V2AuthOp(data[1]), json.loads(data[2:]))
-        self._chain_other(data, self.v2_auth.revision)
-        self._note_guards()
+        answer = self.state.v2_auth.apply(V2AuthOp(data[1]), json.loads(data[2:]))
+        self._chain_other(data, self.state.v2_auth.revision)
+        self.state.update_guards()
         return answer
 
     def _apply_login(self, data: bytes) -> object:
         name, revision, prefix = decode_login(data)
-        if not self.auth.enabled:
+        if not self.state.auth.enabled:
             return AUTH_NOT_ENABLED
-        user = self.auth.users.get(name)
+        user = self.state.auth.users.get(name)
         if user is None or user.credential_revision != revision:
             return AUTH_OLD_REVISION
         token = f"{prefix}.{self._index}"
-        self.tokens.assign(token, name)
+        self.local.tokens.assign(token, name)
         return token
 
     def _apply_alarm(self, data: bytes) -> tuple[int, bytes]:
         """(revision, whether there is an alarm to report, as one byte)."""
         is_raised, member, kind = decode_alarm(data)
         if is_raised:
-            self.alarms.activate(member, kind)
+            self.state.alarms.activate(member, kind)
             concerned = True
         else:
-            concerned = self.alarms.deactivate(member, kind)
-        self._chain_other(data, len(self.alarms.active))
-        self._note_guards()
-        return self.kv.revision, b"\1" if concerned else b""
+            concerned = self.state.alarms.deactivate(member, kind)
+        self._chain_other(data, len(self.state.alarms.active))
+        self.state.update_guards()
+        return self.state.kv.revision, b"\1" if concerned else b""
 
     def _apply_lease(self, kind: int, data: bytes) -> tuple[int, bytes] | Revoked | Expired | None:
         """The result of an expiry is what it did, or None if it is void."""
         lessor = self.lessor
-        result: tuple[int, bytes] | Revoked | Expired | None = (self.kv.revision, b"")
+        result: tuple[int, bytes] | Revoked | Expired | None = (self.state.kv.revision, b"")
         if kind == CommandKind.LEASE_GRANT:
             lessor.grant(*decode_grant(data))
         elif kind == CommandKind.LEASE_REVOKE:
@@ -598,7 +441,7 @@ class Machine:
             keys = sorted(lease.keys)
             self._delete_keys(keys)
             lessor.remove(lease)
-            result = Revoked(self.kv.revision, b"", keys)
+            result = Revoked(self.state.kv.revision, b"", keys)
         elif kind == CommandKind.LEASE_EXPIRE:
             term, lease_ids = decode_lease_expire(data)
             is_void = lessor.is_void(term, self._term)
@@ -613,47 +456,27 @@ class Machine:
 
     @property
     def known_ms(self) -> int:
-        """A time that has passed, by the clock that keys of version 2 end by; 0 if none will end."""
-        return self.history_v2.known_ms if self.tree.next_expiry_ms else 0
-
-    # --- as a standby (see ``standby``) -----------------------------------------------------
+        """A time that the clock of v2 TTLs has passed; 0 if no key will expire."""
+        return self.local.history_v2.known_ms if self.state.tree.next_expiry_ms else 0
 
     def forget_keys(self) -> None:
-        """Begin an empty key space, without leases; nobody may watch the new one as the old."""
-        self.stranded = [*(self.stranded or ()), *self.hub.take_all(self.kv.revision)]
-        self.end_leases(list(self.lessor.leases), is_forced=True)
-        self.kv, self.feed, self.scrub = KeyValueStore(NoRows()), None, _NO_SCRUB
-        self.kv.leases = self.lessor
-        self._rows = []
-        self.is_emptied = True
+        """Start an empty key space without leases, and end the watches of the old one."""
+        self.local.must_end_watches = True
+        self.local.detached_watchers += self.local.hub.take_all(self.state.kv.revision)
+        for lease in list(self.lessor.leases.values()):
+            self.lessor.remove(lease)
+        self._use_store(KeyValueStore(NoRows()), is_anew=True)
 
-    def repeat(self, rows: Iterable[tuple[int, bytes]]) -> None:
-        """Add the rows of one revision, or of a part of one."""
-        self.kv.replay(rows)
-        self._publish(self.kv.revision)
-
-    def end_leases(self, lease_ids: Iterable[int], *, is_forced: bool = False) -> None:
-        """Forget leases that have no keys: the primary deletes those first."""
-        for lease_id in lease_ids:
-            lease = self.lessor.leases.get(lease_id)
-            if lease is not None and (is_forced or not lease.keys):
-                self.lessor.remove(lease)
-
-    def use_users(self, rows: list[tuple[bytes, bytes]]) -> None:
-        """Take over users and roles, given as the backend holds them."""
-        before = dict(self.auth.rows())
-        if before == dict(rows):
-            return
-        unflushed = self.auth.writes
-        self.auth = AuthState.load(rows)
-        self.auth.writes = {**dict.fromkeys((*unflushed, *before)), **dict(rows)}
-        self.tokens.clear()
+    def replay(self, rows: Iterable[tuple[int, bytes]]) -> None:
+        """Add a primary's rows of one revision, or of a part of one."""
+        self.state.kv.replay(rows)
+        self._publish(self.state.kv.revision)
 
     def _delete_keys(self, keys: list[bytes]) -> None:
         """Delete keys as one revision."""
-        self.kv.begin()
-        self.kv.delete_keys(keys)
-        self._publish(self.kv.commit())
+        self.state.kv.begin()
+        self.state.kv.delete_keys(keys)
+        self._publish(self.state.kv.commit())
 
 
 def _inner_kind(command: bytes) -> int:

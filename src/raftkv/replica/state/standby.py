@@ -20,21 +20,16 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
-from itertools import groupby
-from typing import Final, Protocol
+from typing import Final
 
-from etcdwire.changes.rows import decode_rows, revision_of
 from etcdwire.data_classes import changeable
-from etcdwire.errors import ApiError, Code, RequestError
+from etcdwire.errors import Code, RequestError
 from etcdwire.messages import KeyValue
 from etcdwire.own_services.standby import PROMOTED_ALREADY
-from etcdwire.protobuf import Message, decode, encode, of
+from etcdwire.protobuf import Message, encode, of
 from raftkv.auth.v2_state import V2AuthError
-from raftkv.lease.lessor import Lessor
 from raftkv.replica.codecs.commands import CommandKind, decode_as_user, decode_v2_checked
-from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.v2.errors import RAFT_INTERNAL, V2Error
-from raftkv.watch.hub import Watcher
 
 
 class Phase(enum.IntEnum):
@@ -198,7 +193,7 @@ def find_promotion_refusal(state: StandbyState) -> RequestError | None:
     return RequestError(Code.FAILED_PRECONDITION, f"raftkv: {text}")
 
 
-def _refuse_phase(state: StandbyState) -> RequestError:
+def refuse_phase(state: StandbyState) -> RequestError:
     """What a cluster is that does not stop for a successor, begin a copy or take over."""
     text = f"this cluster is {describe(state)}"
     if state.phase == Phase.COPYING:
@@ -251,165 +246,3 @@ def refuse_command(state: StandbyState, command: bytes, v2_index: int) -> object
     if kind == CommandKind.V2_AUTH:
         return V2AuthError(409, refusal.message)
     return refusal
-
-
-class Machine(Protocol):
-    """What a state machine offers to the commands of a standby."""
-
-    kv: KeyValueStore
-    lessor: Lessor
-    standby: StandbyState
-    stranded: list[Watcher] | None
-
-    def note_standby(self) -> None:
-        """The phase may have changed."""
-
-    def forget_keys(self) -> None:
-        """Begin an empty key space."""
-
-    def repeat(self, rows: Iterable[tuple[int, bytes]]) -> None:
-        """Add rows of one revision."""
-
-    def end_leases(self, lease_ids: Iterable[int]) -> None:
-        """Forget leases that have no keys."""
-
-    def use_users(self, rows: list[tuple[bytes, bytes]]) -> None:
-        """Take over users and roles."""
-
-
-def apply_standby(machine: Machine, index: int, data: bytes) -> tuple[int, bytes] | ApiError:
-    """Carry out one command; returns (the store's revision, the encoded state), or why not."""
-    command = decode(StandbyCommand, data)
-    state = machine.standby
-    error = _APPLY[StandbyOp(command.op)](machine, state, command, index)
-    if error is not None:
-        return error
-    machine.note_standby()
-    return machine.kv.revision, encode(state)
-
-
-def _begin(
-    machine: Machine, state: StandbyState, command: StandbyCommand, index: int
-) -> ApiError | None:
-    if state.phase == Phase.HANDING_OVER:
-        return _refuse_phase(state)
-    if state.phase == Phase.PRIMARY and (state.number or machine.kv.revision > 1):
-        return HOLDS_DATA
-    machine.forget_keys()
-    state.phase, state.number, state.loaded_count = Phase.COPYING, index, 0
-    state.other, state.source_id = command.other, command.source_id
-    return None
-
-
-def _take_rows(
-    machine: Machine, state: StandbyState, command: StandbyCommand, _: int
-) -> ApiError | None:
-    if command.number != state.number:
-        return VOID
-    if state.phase == Phase.COPYING:
-        if command.after != state.loaded_count:
-            return VOID
-        rows = list(decode_rows(command.rows))
-        state.loaded_count += len(rows)
-    elif state.phase == Phase.FOLLOWING:
-        revision = machine.kv.revision
-        if command.after > revision:
-            return VOID
-        rows = [row for row in decode_rows(command.rows) if revision_of(row) > revision]
-        # Former versions do not note these. No checksum covers them, and no command asks.
-        state.other = command.other or state.other
-        state.token = command.token or state.token
-        state.hand_over = command.hand_over or state.hand_over
-    else:
-        return VOID
-    for lease in command.leases:
-        machine.lessor.follow(lease.ID, lease.TTL)
-    for _revision, changes in groupby(rows, revision_of):
-        machine.repeat(changes)
-    machine.end_leases(command.ended)
-    if command.users:
-        machine.use_users([(row.key, row.value) for row in command.users])
-    _compact(machine, command.compact_revision)
-    return None
-
-
-def _compact(machine: Machine, revision: int) -> None:
-    kv = machine.kv
-    if kv.compact_revision < revision <= kv.revision:
-        kv.compact(revision)
-
-
-def _complete(
-    machine: Machine, state: StandbyState, command: StandbyCommand, index: int
-) -> ApiError | None:
-    if state.phase != Phase.COPYING:
-        return VOID
-    error = _take_rows(machine, state, command, index)
-    if error is None:
-        machine.kv.revision = max(machine.kv.revision, command.revision)
-        _compact(machine, command.compact_revision)
-        state.phase, state.source_id = Phase.FOLLOWING, command.source_id
-    return error
-
-
-def _promote(
-    machine: Machine, state: StandbyState, command: StandbyCommand, _: int
-) -> ApiError | None:
-    """``after``: what has to be here; a promotion by force takes what there is."""
-    is_standby = state.phase == Phase.FOLLOWING
-    if command.is_forced:
-        if state.phase == Phase.COPYING:
-            return _refuse_phase(state)
-        if state.phase == Phase.PRIMARY:
-            return find_promotion_refusal(state)
-    elif not is_standby or command.number != state.number or command.after > machine.kv.revision:
-        return VOID
-    state.phase, state.promoted_at = Phase.PRIMARY, machine.kv.revision
-    return None
-
-
-def _hand_over(
-    machine: Machine, state: StandbyState, command: StandbyCommand, index: int
-) -> ApiError | None:
-    del machine
-    if state.phase not in (Phase.PRIMARY, Phase.HANDING_OVER):
-        return _refuse_phase(state)
-    state.phase, state.number, state.other = Phase.HANDING_OVER, index, command.other
-    state.source_id = command.source_id
-    return None
-
-
-def _go_on(
-    machine: Machine, state: StandbyState, command: StandbyCommand, _: int
-) -> ApiError | None:
-    del machine
-    if state.phase != Phase.HANDING_OVER or command.number != state.number:
-        return VOID
-    state.phase = Phase.PRIMARY
-    return None
-
-
-def _retire(
-    machine: Machine, state: StandbyState, command: StandbyCommand, _: int
-) -> ApiError | None:
-    if command.is_forced:
-        if state.phase not in (Phase.PRIMARY, Phase.HANDING_OVER):
-            return _refuse_phase(state)
-    elif state.phase != Phase.HANDING_OVER or command.number != state.number:
-        return VOID
-    if command.is_forced:  # in nobody's favour
-        state.other, state.source_id = "", 0
-    state.phase = Phase.RETIRED
-    machine.stranded = []  # who watches would wait for ever
-    return None
-
-
-_APPLY: Final = {
-    StandbyOp.BEGIN: _begin,
-    StandbyOp.ROWS: _take_rows,
-    StandbyOp.COMPLETE: _complete,
-    StandbyOp.PROMOTE: _promote,
-    StandbyOp.HAND_OVER: _hand_over,
-    StandbyOp.GO_ON: _go_on,
-    StandbyOp.RETIRE: _retire,
-}

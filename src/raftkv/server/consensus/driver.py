@@ -429,9 +429,9 @@ class Driver(Consensus):
         """
         machine = self._machine
         installed, applied, term, state = self._store.install(self._peers.snapshots.unpacked)
-        seen_by_watchers = machine.kv.revision
+        seen_by_watchers = machine.state.kv.revision
         machine.replace(installed)
-        notify_replaced(machine.hub.take_all(seen_by_watchers))
+        notify_replaced(machine.local.hub.take_all(seen_by_watchers))
         for follow in self._carry_out(self._replica.step(SnapshotInstalled(applied, term, state))):
             self.feed(follow)
         _LOG.info("installed snapshot at index %d (wanted %d)", applied, wanted.index)

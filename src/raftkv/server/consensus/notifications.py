@@ -15,7 +15,7 @@ from typing import Any, Final, cast
 from etcdwire.errors import COMPACTED, internal_error
 from raftkv.api.calls import Subscriber
 from raftkv.api.measures.counters import Metrics
-from raftkv.api.v3.watch import WatchStream
+from raftkv.api.v3.watch import Watches
 from raftkv.api.waiters import OwnWaiter, ReadyWaiter, ResultWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.store.v2.tree import EventV2
@@ -56,7 +56,7 @@ def notify_failed(rejection: Rejected, metrics: Metrics) -> None:
 
 def notify_watchers(deliveries: Iterable[Delivery]) -> None:
     for delivery in deliveries:
-        for stream, watch_ids in cast("list[tuple[WatchStream, list[int]]]", delivery.receivers):
+        for stream, watch_ids in cast("list[tuple[Watches, list[int]]]", delivery.receivers):
             try:
                 stream.deliver(delivery, watch_ids)
             except Exception as error:  # noqa: BLE001 - see above

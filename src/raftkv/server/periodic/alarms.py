@@ -11,7 +11,7 @@ from etcdwire.messages import AlarmType
 from raftkv.api.admission import Mode
 from raftkv.api.interfaces import Admission, Backend, Consensus, QuotaUsage
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import Phase
 from raftkv.server.periodic.tasks import SingleProposal
 from raftkv.values import NO_MEMBER
@@ -26,7 +26,7 @@ class AlarmUpkeep:
     """Alarms go through the log, so that all members refuse the same commands."""
 
     consensus: Consensus
-    machine: Machine
+    state: ReplicatedState
     backend: Backend
     admission: Admission
     usage: QuotaUsage
@@ -38,7 +38,7 @@ class AlarmUpkeep:
         if self.consensus.leader_id == NO_MEMBER or self._proposal.is_pending:
             return
         alarm = self.consensus.member_id, AlarmType.NOSPACE
-        is_active = alarm in self.machine.alarms.active
+        is_active = alarm in self.state.alarms.active
         if self._has_room() if is_active else Mode.OVER_QUOTA in self.admission.mode:
             verb, used = "ending" if is_active else "raising", self.backend.used_bytes()
             _LOG.warning(
@@ -49,7 +49,7 @@ class AlarmUpkeep:
 
     def _has_room(self) -> bool:
         """A standby needs no margin: only its primary could make one, and that may have no alarm."""
-        if self.machine.standby.phase == Phase.FOLLOWING:
+        if self.state.standby.phase == Phase.FOLLOWING:
             is_below = Mode.OVER_QUOTA not in self.admission.mode
             return is_below and self.usage.live_bytes < self.quota_bytes
         return self.backend.used_bytes() * 100 < self.quota_bytes * CLEAR_PERCENT
@@ -59,7 +59,7 @@ class AlarmUpkeep:
         consensus = self.consensus
         if consensus.leader_id != consensus.member_id or self._proposal.is_pending:
             return
-        for member, kind in self.machine.alarms.active:
+        for member, kind in self.state.alarms.active:
             if member in consensus.membership.removed:
                 _LOG.warning("ending an alarm of member %x, which was removed", member)
                 command = encode_alarm(CommandKind.MEMBER_ALARM, member, kind, is_raised=False)

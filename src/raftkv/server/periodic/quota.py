@@ -15,7 +15,7 @@ from raftkv.api.catch_ups import CatchUps
 from raftkv.api.interfaces import Consensus
 from raftkv.raft.messages import HistoryNote
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import Phase
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.peers.peers import Peers
@@ -46,21 +46,21 @@ class Quota:
         self,
         config: Config,
         consensus: Consensus,
-        machine: Machine,
+        state: ReplicatedState,
         store: MemberStore,
         peers: Peers,
         catch_ups: CatchUps,
         list_needed: Callable[[int], list[int]],
     ) -> None:
         """``list_needed`` returns the uncompacted revisions from which local readers continue."""
-        self._config, self._consensus, self._machine = config, consensus, machine
+        self._config, self._consensus, self._state = config, consensus, state
         self._store, self._peers, self._catch_ups = store, peers, catch_ups
         self._list_needed = list_needed
         self._reset()
 
     def _reset(self) -> None:
         """Forget everything: revisions have another meaning in another store."""
-        self._history = HistorySize(self._machine.kv)
+        self._history = HistorySize(self._state.kv)
         self._retention = Retention(
             self._config.compaction_mode, self._config.compaction_retention
         )
@@ -98,24 +98,24 @@ class Quota:
 
     def receive_note(self, sender: MemberId, note: HistoryNote) -> None:
         self._needed[sender] = note.needed_revision, monotonic_ms() + 4 * NOTE_EVERY_MS
-        if note.early_revision <= self._machine.kv.compact_revision:
+        if note.early_revision <= self._state.kv.compact_revision:
             self._early_revision = max(self._early_revision, note.early_revision)
 
     def tick(self) -> None:
         """Measure some history, and compact if that is due."""
         now_ms = monotonic_ms()
-        if not self._history.is_of(self._machine.kv):
+        if not self._history.is_of(self._state.kv):
             self._reset()
-        if self._machine.kv.refusal is not None:  # a standby is being filled
+        if self._state.kv.refusal is not None:  # a standby is being filled
             self.live_bytes = self._store.used_bytes()
             return
-        self._retention.follow(now_ms, self._machine.kv.revision)
+        self._retention.follow(now_ms, self._state.kv.revision)
         self._recent.follow(now_ms, self._store.files.committed_revision, self._store.used_bytes())
         if now_ms >= self._note_at_ms:
             self._note_at_ms = now_ms + NOTE_EVERY_MS
             self._needed = {peer: one for peer, one in self._needed.items() if one[1] > now_ms}
             early = self._early_revision if self.is_history_shortened else 0
-            needed = self._list_needed(self._machine.kv.compact_revision)
+            needed = self._list_needed(self._state.kv.compact_revision)
             note = HistoryNote(min(needed, default=0), early)
             if note != _NO_NOTE:
                 self._peers.tell_history(note)
@@ -143,10 +143,10 @@ class Quota:
     def _relieve(self) -> bool:
         """Measure one slice and decide; return whether more is to be measured."""
         self._is_measuring = False
-        if not self._history.is_of(self._machine.kv) or not self._is_on:
+        if not self._history.is_of(self._state.kv) or not self._is_on:
             return False
         self._is_measuring = not self._measure(PRESSED_SLICE_S)
-        is_primary = self._machine.standby.phase == Phase.PRIMARY
+        is_primary = self._state.standby.phase == Phase.PRIMARY
         if (
             is_primary
             and self._store.flushing.has_forgotten_all
@@ -157,12 +157,12 @@ class Quota:
 
     def _compact(self) -> None:
         used, quota = self._store.used_bytes(), self._config.quota_bytes
-        limit = quota * CLEAR_PERCENT // 100 if self._machine.alarms.is_full else quota
+        limit = quota * CLEAR_PERCENT // 100 if self._state.alarms.is_full else quota
         if self._proposal.is_pending or not choose_revision(
             self._history, used, limit, 0, self._recent
         ):
             return
-        compacted = self._machine.kv.compact_revision
+        compacted = self._state.kv.compact_revision
         elsewhere = [
             revision for revision, _ in self._needed.values() if revision >= max(compacted, 1)
         ]

@@ -19,7 +19,8 @@ from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.inputs import Scrubbed
 from raftkv.replica.members.levels import SCRUBS
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.local import LocalState
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.process.steady_clock import monotonic_ms
 from raftkv.server.settings.config import Config
@@ -38,17 +39,18 @@ class Scrubber:
         self,
         config: Config,
         consensus: Consensus,
-        machine: Machine,
+        state: ReplicatedState,
+        local: LocalState,
         store: MemberStore,
         report: Callable[[Scrubbed], None],
         thread: Executor,
     ) -> None:
-        self._config, self._consensus, self._machine = config, consensus, machine
+        self._config, self._consensus, self._state, self._local = config, consensus, state, local
         self._store, self._report, self._thread = store, report, thread
         self._note = store.files.member / _NOTE
         self._finished_ms = monotonic_ms() - self._read_age_ms()
         self._ask_at_ms = self._finished_ms + self._config.scrub_ms
-        self._scrub = self._machine.scrub
+        self._scrub = self._local.scrub
         self._rows: KeyValueHash | None = None
 
     def _read_age_ms(self) -> int:
@@ -73,8 +75,8 @@ class Scrubber:
         if may_ask and every_ms and now_ms >= self._ask_at_ms and self._rows is None:
             self._ask_at_ms = now_ms + every_ms
             self._consensus.propose(bytes((CommandKind.SCRUB,)), OwnWaiter())
-        if self._machine.scrub != self._scrub:
-            self._scrub = self._machine.scrub
+        if self._local.scrub != self._scrub:
+            self._scrub = self._local.scrub
             self._ask_at_ms = now_ms + every_ms
             self._begin(is_overdue=now_ms - self._finished_ms > 1.5 * every_ms)
         if self._rows is not None:
@@ -82,7 +84,7 @@ class Scrubber:
 
     def _begin(self, *, is_overdue: bool) -> None:
         self._end()
-        kv, revision = self._machine.kv, self._scrub[1]
+        kv, revision = self._state.kv, self._scrub[1]
         if revision and revision >= kv.compact_revision:
             self._rows = KeyValueHash(kv, revision)
             if is_overdue:
@@ -92,7 +94,7 @@ class Scrubber:
         if self._store.used_bytes() * 100 >= self._config.quota_bytes * HOLD_PERCENT:
             rows.release()
         try:
-            if not rows.is_of(self._machine.kv):
+            if not rows.is_of(self._state.kv):
                 self._end()  # a snapshot took the place of all rows
             elif rows.step():
                 self._end()

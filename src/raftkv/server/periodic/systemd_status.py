@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import describe
 from raftkv.server.process.notify import Watchdog, notify_systemd
 from raftkv.server.startup.readiness import Readiness
@@ -15,9 +15,9 @@ class SystemdStatus:
     """Feeds the watchdog, and reports what the member does. The charm and the unit file read the texts."""
 
     def __init__(
-        self, machine: Machine, readiness: Readiness, describe_transfer: Callable[[], str]
+        self, state: ReplicatedState, readiness: Readiness, describe_transfer: Callable[[], str]
     ) -> None:
-        self._machine, self._readiness = machine, readiness
+        self._state, self._readiness = state, readiness
         self._describe_transfer = describe_transfer
         self._watchdog = Watchdog()
         self._status = self._final = ""
@@ -34,7 +34,7 @@ class SystemdStatus:
         self._watchdog.feed(time.monotonic())
         status = self._final or self._describe_transfer() or self._readiness.describe_wait()
         if not status:
-            role = describe(self._machine.standby)
+            role = describe(self._state.standby)
             status = f"serving, {role}" if role else "serving"
         if status != self._status:
             self._status = status

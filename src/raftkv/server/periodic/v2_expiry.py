@@ -19,7 +19,7 @@ from raftkv.api.barrier import ReadBarrier
 from raftkv.api.interfaces import Consensus
 from raftkv.api.scheduler import Scheduler
 from raftkv.replica.codecs.commands import encode_expire
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.server.periodic.tasks import SingleProposal
 
 
@@ -28,7 +28,7 @@ class V2Expiry:
     """Proposes one slice at a time."""
 
     consensus: Consensus
-    machine: Machine
+    state: ReplicatedState
     barrier: ReadBarrier
     auditor: Auditor
     scheduler: Scheduler
@@ -38,7 +38,7 @@ class V2Expiry:
     def tick(self) -> None:
         if self.consensus.leader_id != self.consensus.member_id or self._proposal.is_pending:
             return
-        due_ms, now_ms = self.machine.tree.next_expiry_ms, self.now_ms()
+        due_ms, now_ms = self.state.tree.next_expiry_ms, self.now_ms()
         if due_ms and due_ms <= now_ms:
             self._proposal.is_pending = True
             expire = partial(self._expire, now_ms, self.consensus.term)
@@ -48,7 +48,7 @@ class V2Expiry:
         self._proposal.finish()
         if (self.consensus.leader_id, self.consensus.term) != (self.consensus.member_id, term):
             return
-        end_ms = self.machine.tree.find_slice_end_ms(now_ms)
+        end_ms = self.state.tree.find_slice_end_ms(now_ms)
 
         def applied(result: object) -> None:
             self.auditor.log_expired(result)

@@ -29,7 +29,8 @@ from raftkv.api.admission import Mode
 from raftkv.api.interfaces import Admission, Consensus, PeerHealth
 from raftkv.api.measures.counters import Histogram, Metrics
 from raftkv.api.scheduler import Scheduler
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.local import LocalState
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import Phase
 from raftkv.server.samples.conditions import Conditions
 from raftkv.server.samples.machine import (
@@ -86,7 +87,8 @@ class Recorder:
     def __init__(
         self,
         consensus: Consensus,
-        machine: Machine,
+        state: ReplicatedState,
+        local: LocalState,
         metrics: Metrics,
         admission: Admission,
         peers: PeerHealth,
@@ -94,7 +96,7 @@ class Recorder:
         file: Path,
         interval_s: float = INTERVAL_S,
     ) -> None:
-        self._consensus, self._machine, self._metrics = consensus, machine, metrics
+        self._consensus, self._state, self._local, self._metrics = consensus, state, local, metrics
         self._admission, self._peers, self._scheduler = admission, peers, scheduler
         self._interval_s = interval_s
         self._recent: deque[MemberSample] = deque(maxlen=RECENT)
@@ -105,7 +107,7 @@ class Recorder:
         try:
             self._ring = SampleRing(file, int(interval_s * 1000))
             self._times = RevisionTimes(
-                consensus, machine, scheduler, file.with_name(TIMES_FILE), self._to_write.put
+                consensus, state, scheduler, file.with_name(TIMES_FILE), self._to_write.put
             )
         except OSError as error:
             _LOG.warning("samples are kept in memory only: %s", error)
@@ -121,7 +123,7 @@ class Recorder:
         self._standstills = Standstills()
         self._refusals: Conditions[str, bool] = Conditions()
         self._troubles: Conditions[MemberId, str] = Conditions()
-        self._former = _Counts(self._machine, self._metrics)
+        self._former = _Counts(self._state, self._metrics)
 
     def start(self) -> None:
         """Begin."""
@@ -201,11 +203,10 @@ class Recorder:
         self._scheduler.call_later(LOOK_S, self._look)
 
     def _note_conditions(self) -> None:
-        alarms = self._machine.alarms
+        alarms = self._state.alarms
         # A member above its quota refuses writes before it has raised the alarm.
         is_above = (
-            self._admission.mode is Mode.OVER_QUOTA
-            and self._machine.standby.phase == Phase.PRIMARY
+            self._admission.mode is Mode.OVER_QUOTA and self._state.standby.phase == Phase.PRIMARY
         )
         kinds = {kind for member_id, kind in alarms.active if not is_stop_mark(member_id)}
         self._refusals.look(
@@ -236,11 +237,11 @@ class Recorder:
         )  # others ask only now and then
         trips = {i: metrics.peers[i].samples for i in others if leads and i in metrics.peers}
         syncs = metrics.log_sync.count, list(metrics.log_syncs)
-        activity.note(now_s, count_writes(self._machine), syncs, trips)
+        activity.note(now_s, count_writes(self._state), syncs, trips)
         ranges, *writes = (metrics.methods[path] for path in CHARTED)
         metrics.traffic.note(
             int(now_s),
-            ranges.started + self._machine.counts_v2.get(("gets", True), 0),
+            ranges.started + self._local.counts_v2.get(("gets", True), 0),
             ranges.take_durations(),
             [took_s for counter in writes for took_s in counter.take_durations()],
         )
@@ -248,7 +249,7 @@ class Recorder:
 
     def _take(self, now_s: float, wall_s: float) -> MemberSample:
         metrics = self._metrics
-        former, counts = self._former, _Counts(self._machine, self._metrics)
+        former, counts = self._former, _Counts(self._state, self._metrics)
         self._former, refusals = counts, self._refusals.take()
         seconds = max(now_s - self._taken_s, 0.001)
         syncs = counts.syncs - former.syncs
@@ -285,7 +286,7 @@ class Recorder:
             memory_waiting=share(machine.memory_waiting_us, machine_before.memory_waiting_us),
             received_bytes=counts.received_bytes - former.received_bytes,
             sent_bytes=counts.sent_bytes - former.sent_bytes,
-            watchers=self._machine.hub.watchers_count,
+            watchers=self._local.hub.watchers_count,
             calls=[
                 MethodSample(path.rpartition(b"/")[2].decode(), n)
                 for n, path in calls[:METHODS]
@@ -347,18 +348,18 @@ def _take_peak_us(durations: Histogram) -> int:
     return int(peak_s * 1e6)
 
 
-def count_writes(machine: Machine) -> int:
+def count_writes(state: ReplicatedState) -> int:
     """Revisions of both versions: they only grow, unless a snapshot took their place."""
-    return machine.kv.revision + machine.tree.index
+    return state.kv.revision + state.tree.index
 
 
 class _Counts:
     """What only grows, at one moment."""
 
-    def __init__(self, machine: Machine, metrics: Metrics) -> None:
+    def __init__(self, state: ReplicatedState, metrics: Metrics) -> None:
         self.leader_changes = max(metrics.leader_changes - 1, 0)  # the first leader is no change
         self.failed = metrics.proposals_failed
-        self.writes = count_writes(machine)
+        self.writes = count_writes(state)
         self.syncs = metrics.log_sync.count
         self.sync_s = metrics.log_sync.total
         self.trips = {one: peer.round_trip.count for one, peer in metrics.peers.items()}
@@ -369,7 +370,7 @@ class _Counts:
         self.sent_bytes = metrics.sent_bytes
         self.calls = {path: counter.started for path, counter in metrics.methods.items()}
         self.clock_offset_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
-        self.compacted = machine.kv.compact_revision
+        self.compacted = state.kv.compact_revision
         self.workers_lost = metrics.workers_lost
         self.accepted = AcceptMetrics.accepted
         self.delayed = AcceptMetrics.delayed

@@ -19,7 +19,7 @@ from etcdwire.changes.times import SLOT_BYTES, find_newer_end, pack_moment, unpa
 from raftkv.api.interfaces import Consensus
 from raftkv.api.scheduler import Scheduler
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import Phase
 from raftkv.server.samples.ring import Ring
 from raftkv.values import NO_MEMBER
@@ -44,7 +44,7 @@ class RevisionTimes:
     def __init__(
         self,
         consensus: Consensus,
-        machine: Machine,
+        state: ReplicatedState,
         scheduler: Scheduler,
         file: Path,
         submit: Callable[[Callable[[], None]], None],
@@ -56,7 +56,7 @@ class RevisionTimes:
         ``submit`` runs a write on another thread. ``steady_s`` is a clock that is never set, and that runs
         while the machine sleeps.
         """
-        self._consensus, self._machine, self._scheduler = consensus, machine, scheduler
+        self._consensus, self._state, self._scheduler = consensus, state, scheduler
         self._submit = submit
         self._wall_s, self._steady_s = wall_s, steady_s
         self._ring = Ring(file, SLOT_BYTES, SLOTS)
@@ -72,7 +72,7 @@ class RevisionTimes:
         self._compared_s = steady_s()
         self._offset_s = wall_s() - self._compared_s
         """Between the two clocks, when they were last compared."""
-        self._part = self._machine.standby.number, self._machine.standby.promoted_at
+        self._part = self._state.standby.number, self._state.standby.promoted_at
         """Of the cluster, at the last look."""
 
     def _find_end(self) -> int:
@@ -103,7 +103,7 @@ class RevisionTimes:
 
         A member that was away may have missed all of that, from the copy to the promotion.
         """
-        state = self._machine.standby
+        state = self._state.standby
         (number, promoted_at), self._part = self._part, (state.number, state.promoted_at)
         has_missed = state.number != number and state.promoted_at != promoted_at
         return has_missed or state.phase in (Phase.COPYING, Phase.FOLLOWING)
@@ -115,10 +115,10 @@ class RevisionTimes:
     def ready(self) -> None:
         """This member has all that was there when it asked."""
         self._is_asking = False
-        if self._machine.kv.revision < self._last.revision:
+        if self._state.kv.revision < self._last.revision:
             self._forget()  # the data went back, as from a copy of its files: revisions come again
         now_s, wall_s = self._steady_s(), self._wall_s()
-        revision, second = self._machine.kv.revision, self._go_on(round(wall_s) - 1)
+        revision, second = self._state.kv.revision, self._go_on(round(wall_s) - 1)
         is_late = wall_s - (now_s - self._sure_s) < second - OFF_S
         if abs(wall_s - now_s - self._offset_s) > SLACK_S:  # the clock was set
             self._note(Moment(round(now_s + self._offset_s) - 1, revision, is_late))
@@ -178,7 +178,7 @@ class RevisionTimes:
     def _list_present(self) -> list[Moment]:
         """This second, and the one before if its end is not noted yet."""
         wall_s, unsure_s = self._wall_s(), self._steady_s() - self._sure_s
-        second, revision = int(wall_s), self._machine.kv.revision
+        second, revision = int(wall_s), self._state.kv.revision
         is_late = unsure_s > 1 + OFF_S
         is_due = not is_late and wall_s - unsure_s < second - OFF_S
         seconds = (second - 1, second) if is_due else (second,)

@@ -51,7 +51,7 @@ class HeldImport(OneMember):
         callback(*arguments)
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
-        if self.machine.standby.source_id:
+        if self.machine.state.standby.source_id:
             self.has_begun.set()
             self.may_go_on.wait()
         super().propose(command, waiter)
@@ -65,9 +65,9 @@ class Restarted(HeldImport):
         self.may_go_on.set()
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
-        if self.machine.standby.phase == Phase.PRIMARY:
+        if self.machine.state.standby.phase == Phase.PRIMARY:
             self.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN, source_id=7)))
-            number = self.machine.standby.number
+            number = self.machine.state.standby.number
             self.apply(encode_standby(StandbyCommand(StandbyOp.COMPLETE, number, revision=5)))
         super().propose(command, waiter)
 
@@ -77,7 +77,10 @@ def test_a_leader_begins_no_copy_over_the_one_in_its_log(tmp_path: Path) -> None
     host = Restarted()
     with replicating(host, [f"http://127.0.0.1:{free_ports(1)[0]}"], tmp_path) as replication:
         wait_for(lambda: replication.state.error, 60, "it misses its primary")
-    assert (host.machine.standby.phase, host.machine.kv.revision) == (Phase.FOLLOWING, 5)
+    assert (host.machine.state.standby.phase, host.machine.state.kv.revision) == (
+        Phase.FOLLOWING,
+        5,
+    )
 
 
 class NearlyFilled(HeldImport):
@@ -87,7 +90,7 @@ class NearlyFilled(HeldImport):
         super().__init__()
         self.may_go_on.set()
         self.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN, source_id=source_id)))
-        number = self.machine.standby.number
+        number = self.machine.state.standby.number
         self._log = [StandbyCommand(StandbyOp.COMPLETE, number, source_id=source_id, revision=50)]
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
@@ -105,12 +108,15 @@ def test_a_leader_keeps_the_copy_whose_end_is_only_in_its_log(tmp_path: Path) ->
             wait_for(
                 lambda: (
                     "what is here stays" in replication.state.error
-                    or host.machine.kv.revision == 2
+                    or host.machine.state.kv.revision == 2
                 ),
                 60,
                 "it has decided",
             )
-    assert (host.machine.standby.phase, host.machine.kv.revision) == (Phase.FOLLOWING, 50)
+    assert (host.machine.state.standby.phase, host.machine.state.kv.revision) == (
+        Phase.FOLLOWING,
+        50,
+    )
 
 
 @pytest.mark.parametrize("history", ["whole", "compacted"])
@@ -129,7 +135,9 @@ def test_changes_that_were_read_meanwhile_are_kept(history: str, tmp_path: Path)
                 wait_for(lambda: member.read_metric(ASKED) >= asked + 2, 60, "the change was read")
                 primary.kill()
                 host.may_go_on.set()
-                wait_for(lambda: host.machine.kv.revision == last, 20, "the change is applied")
+                wait_for(
+                    lambda: host.machine.state.kv.revision == last, 20, "the change is applied"
+                )
             finally:
                 replication.stop()
                 host.may_go_on.set()

@@ -36,7 +36,7 @@ class Standby(OneMember):
             (revision << 21, encode_key_value(b"k", 2, revision, revision - 1, value, 0))
             for revision in (2, 3)
         ]
-        number = self.machine.standby.number
+        number = self.machine.state.standby.number
         last = StandbyCommand(StandbyOp.COMPLETE, number, rows=encode_rows(rows), revision=3)
         assert isinstance(self.apply(encode_standby(last)), tuple)
 

@@ -47,7 +47,7 @@ def ask(member: OneMember, path: str) -> dict:
 def test_a_login_at_another_member_names_its_user(path: str) -> None:
     """This one applies it only after the request came, which may then end the token."""
     member = secured(Laggard)
-    member.news = lambda one: one.machine.tokens.assign(TOKEN, "root")
+    member.news = lambda one: one.machine.local.tokens.assign(TOKEN, "root")
     line = ask(member, path)
     assert (line["user"], line["result"]) == (
         "root",
@@ -58,7 +58,7 @@ def test_a_login_at_another_member_names_its_user(path: str) -> None:
 @pytest.mark.parametrize("path", STREAMS)
 def test_refused_stream_is_not_logged_as_ok(path: str) -> None:
     member = secured()
-    member.machine.tokens.assign(TOKEN, "u")
+    member.machine.local.tokens.assign(TOKEN, "u")
     line = ask(member, path)
     assert (line["user"], line["result"]) == ("u", "asked")
 

@@ -71,7 +71,7 @@ def test_changes_of_any_bytes_reach_a_standby() -> None:
 @pytest.mark.parametrize("name", WORDS)
 def test_a_user_of_version_2_may_have_any_name(name: bytes) -> None:
     host, sink = watched()
-    host.machine.v2_auth.enabled = True
+    host.machine.state.v2_auth.enabled = True
     headers = {b"authorization": b"Basic " + base64.b64encode(name + b":secret")}
     reply = Reply()
     host.api.http.handle(HttpRequest("PUT", "/v2/keys/a", "", headers, b""), reply)

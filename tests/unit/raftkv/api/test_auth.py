@@ -48,7 +48,7 @@ def secured(kind: type[M] = OneMember) -> M:  # type: ignore[assignment]
 
 def change(member: OneMember, op: AuthOp, request: ma.Message) -> None:
     """A change of the auth state that another member proposed."""
-    revision = member.machine.auth.revision
+    revision = member.machine.state.auth.revision
     member.apply(encode_as_user("root", revision, encode_auth(op, encode(request))))
 
 
@@ -60,21 +60,21 @@ def test_permission_revoked_before_apply_voids_the_write() -> None:
     answer = member.call("Put", m.PutRequest(b"k", b"v"), USER)
     assert answer.error is not None
     assert answer.error.code == Code.PERMISSION_DENIED
-    assert member.machine.kv.latest(b"k") is None
+    assert member.machine.state.kv.latest(b"k") is None
 
 
 def test_unrelated_auth_change_does_not_fail_a_call() -> None:
     member = secured()
     member.before_apply = lambda: change(member, AuthOp.ROLE_ADD, ma.AuthRoleAddRequest("other"))
     member.must("Put", m.PutRequest(b"k", b"v"), m.PutResponse, USER)
-    assert member.machine.kv.revision == 2
+    assert member.machine.state.kv.revision == 2
 
 
 def test_a_command_without_a_user_is_void_once_auth_is_on() -> None:
     member = secured()
     result = member.apply(bytes((CommandKind.PUT,)) + encode(m.PutRequest(b"k", b"v")))
     assert getattr(result, "message", "") == "etcdserver: user name is empty"
-    assert member.machine.kv.revision == 1
+    assert member.machine.state.kv.revision == 1
 
 
 def test_the_last_change_of_users_may_switch_auth_off() -> None:
@@ -124,7 +124,7 @@ def test_call_waits_until_its_login_is_applied() -> None:
     assert answer.body is None
     member.run_later()
     assert answer.body is None
-    member.machine.tokens.assign(ahead.token, "u")
+    member.machine.local.tokens.assign(ahead.token, "u")
     member.run_later()
     assert answer.body is not None
 
@@ -189,7 +189,7 @@ def test_events_of_a_cancelled_watch_are_not_sent_to_the_next_one_with_its_id() 
         m.WatchRequest(create_request=m.WatchCreateRequest(b"k2", watch_id=5)),
     ):
         watch.receive(encode(request))
-    member.apply(encode_as_user("u", member.machine.auth.revision, PUT_K1))
+    member.apply(encode_as_user("u", member.machine.state.auth.revision, PUT_K1))
     rounds.pop().ready()
     member.deliver()
     answers = [decode(m.WatchResponse, data) for data in stream.sent]
@@ -204,10 +204,10 @@ def test_a_watch_outlives_its_token_but_not_its_right() -> None:
     watch, stream = watching(member, token)
     member.now_ms += 10_000_000
     assert member.logins.user_of(token.token) is None
-    watch.recheck()
+    watch.watches.recheck()
     assert len(stream.sent) == 1
     change(member, AuthOp.USER_REVOKE_ROLE, ma.AuthUserRevokeRoleRequest("u", "r"))
-    watch.recheck()
+    watch.watches.recheck()
     last = decode(m.WatchResponse, stream.sent[-1])
     assert last.canceled
     text = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
@@ -220,8 +220,8 @@ def test_watch_gets_no_events_after_a_revocation() -> None:
     watch, stream = watching(member, USER)
     change(member, AuthOp.USER_REVOKE_ROLE, ma.AuthUserRevokeRoleRequest("u", "r"))
     put = bytes((CommandKind.PUT,)) + encode(m.PutRequest(b"k", b"secret"))
-    member.apply(encode_as_user("root", member.machine.auth.revision, put))
-    watch.recheck()
+    member.apply(encode_as_user("root", member.machine.state.auth.revision, put))
+    watch.watches.recheck()
     member.deliver()
     answers = [decode(m.WatchResponse, data) for data in stream.sent]
     assert [(a.created, a.canceled, a.events) for a in answers] == [
@@ -237,7 +237,7 @@ def test_a_watch_from_before_auth_ends_when_auth_is_switched_on() -> None:
     known, stays = watching(member, USER)
     member.must("AuthEnable", ma.Nothing(), ma.HeaderOnly)
     for watch in (anonymous, known):
-        watch.recheck()
+        watch.watches.recheck()
     assert decode(m.WatchResponse, gone.sent[-1]).canceled
     assert len(stays.sent) == 1
 
@@ -300,7 +300,7 @@ def test_v2_quorum_read_checks_permissions_after_its_barrier(
     member = secured(LaggingMember)
     grant = ma.AuthRoleGrantPermissionRequest("r", ma.Permission(2, b"\0", b"\0"))
     change(member, AuthOp.ROLE_GRANT_PERMISSION, grant)
-    member.machine.tree.set("/k", "v", 0, 0, is_dir=False)
+    member.machine.state.tree.set("/k", "v", 0, 0, is_dir=False)
 
     def ask() -> HttpAnswer:
         answer = HttpAnswer()

@@ -62,7 +62,7 @@ def test_each_change_is_proposed_once() -> None:
     answers = member.add_roles(MANY)
     assert member.commit_all() == MANY
     assert all(answer.body for answer in answers)
-    assert len(member.machine.auth.roles) == MANY + 1
+    assert len(member.machine.state.auth.roles) == MANY + 1
 
 
 def test_each_password_is_hashed_once() -> None:
@@ -103,7 +103,7 @@ def test_queued_change_of_a_former_root_is_refused() -> None:
     member.commit_all()
     assert refused.error == PERMISSION_DENIED
     assert after.body
-    assert "late" not in member.machine.auth.roles
+    assert "late" not in member.machine.state.auth.roles
 
 
 def test_queued_change_survives_disabling_auth() -> None:
@@ -120,7 +120,7 @@ def test_cancelled_change_is_skipped() -> None:
     assert give_up is not None
     give_up()
     member.commit_all()
-    assert set(member.machine.auth.roles) == {"r", "r0", "r2"}
+    assert set(member.machine.state.auth.roles) == {"r", "r0", "r2"}
 
 
 @pytest.mark.parametrize(

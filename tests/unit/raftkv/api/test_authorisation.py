@@ -266,7 +266,11 @@ def test_lease_needs_write_permission_on_its_keys(user: str, key: bytes) -> None
         for method, message in asked:
             assert (member.call(method, message, caller).error is None) == allowed
     revoked = member.call("LeaseRevoke", m.LeaseRevokeRequest(7), caller)
-    others = member.machine.lessor.leases[7].keys if 7 in member.machine.lessor.leases else {}
+    others = (
+        member.machine.state.lessor.leases[7].keys
+        if 7 in member.machine.state.lessor.leases
+        else {}
+    )
     assert (revoked.error is None) == (not others)
     assert member.call("LeaseLeases", m.LeaseLeasesRequest(), caller).error is None
 

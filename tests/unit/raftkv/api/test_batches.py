@@ -130,7 +130,7 @@ def test_revocation_voids_a_proposed_batch(shape):
     denied, served = serve_together(host, shape, calls)
     assert denied == PERMISSION_DENIED
     assert isinstance(served, bytes)
-    assert host.machine.kv.latest(b"k") is None
+    assert host.machine.state.kv.latest(b"k") is None
 
 
 def test_read_uses_the_permissions_after_its_barrier():

@@ -54,7 +54,7 @@ def test_serializable_health_needs_no_leader() -> None:
 def test_health_can_exclude_alarms(path: str, status: int) -> None:
     member = OneMember()
     for kind in (AlarmType.NOSPACE, AlarmType.CORRUPT):
-        member.machine.alarms.activate(member.member_id, kind)
+        member.machine.state.alarms.activate(member.member_id, kind)
     assert ask(member, f"GET {path}")[0] == status
 
 

@@ -25,11 +25,11 @@ def of_v3(op: AuthOp, request: Message) -> Change:
 
 
 def of_v2(op: V2AuthOp, **body: object) -> Change:
-    return lambda member: member.machine.v2_auth.apply(op, body)
+    return lambda member: member.machine.state.v2_auth.apply(op, body)
 
 
 def log_in(member: OneMember) -> None:
-    member.machine.tokens.assign("token", "u")
+    member.machine.local.tokens.assign("token", "u")
 
 
 ALL_KEYS = ma.Permission(2, b"\0", b"\0")
@@ -115,7 +115,7 @@ def test_a_call_that_has_waited_for_its_login_is_still_repeated() -> None:
     answer = member.call("Put", m.PutRequest(b"k"), caller)
     for _ in range(ATTEMPTS_MAX):
         member.run_later()
-    member.machine.tokens.assign(caller.token, "u")
+    member.machine.local.tokens.assign(caller.token, "u")
     member.news = GIVE
     member.run_later()
     assert answer.body is not None

@@ -19,7 +19,7 @@ def begin(leader_id):
     """(member, its reads that are under way, the caller's stream)."""
     reads, stream = [], Stream()
     host = Mock(member_id=OWN, leader_id=leader_id, read=reads.append)
-    host.machine.auth.enabled = False
+    host.machine.state.auth.enabled = False
     host.consensus = host.backend = host
     SnapshotStream(host, stream, Caller()).receive(b"")
     return host, reads, stream

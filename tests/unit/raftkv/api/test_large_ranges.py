@@ -30,7 +30,7 @@ KEYS = 12_000
 
 def filled() -> OneMember:
     member = OneMember()
-    kv = member.machine.kv
+    kv = member.machine.state.kv
     kv.begin()
     for number in range(KEYS):
         kv.put(b"k%06d" % number, b"v" * 200, 0)
@@ -59,7 +59,7 @@ def test_large_range_is_sent_in_steps_after_its_length() -> None:
     assert len(found.kvs) == KEYS
     assert not found.more
     assert turns > KEYS // limits.KEYS_PER_STEP
-    assert not member.machine.kv.compactor._pinned
+    assert not member.machine.state.kv.compactor._pinned
 
 
 def test_sorted_range_frees_unused_rows_in_steps() -> None:
@@ -100,11 +100,13 @@ def test_oversized_response_is_refused_and_pins_no_revision() -> None:
     call = UnaryCall(carrier, 1, member.metrics.methods[RANGE_PATH])
     call = member.audit(call, RANGE_PATH, encode(request), NO_SENDER)
     member.service("KV").reader.large.respond(0, call, request)
-    (walk,) = [one for one in gc.get_referrers(member.machine.kv) if isinstance(one, RangeWalk)]
+    (walk,) = [
+        one for one in gc.get_referrers(member.machine.state.kv) if isinstance(one, RangeWalk)
+    ]
     walk.size_bytes += 1 << 32  # as if the values were large
     member.deliver()
     assert b"larger than max" in ended[0]
-    assert not member.machine.kv.compactor._pinned
+    assert not member.machine.state.kv.compactor._pinned
     (line,) = sink.lines()
     assert (line["key"], line["keys"], line["result"]) == ("k", 0, "the answer was too large")
 
@@ -157,7 +159,7 @@ def test_slow_client_gets_backpressure() -> None:
     last = decode(m.RangeResponse, inner_of(stream.sent[-1]))
     assert last.kvs, "clients that page read header and count from the last rows"
     assert last.header is not None
-    assert last.header.revision == member.machine.kv.revision
+    assert last.header.revision == member.machine.state.kv.revision
     assert not any(decode(m.RangeResponse, inner_of(body)).count for body in stream.sent[:-1])
 
 
@@ -248,7 +250,7 @@ def test_stalled_client_is_dropped_and_pins_no_revision() -> None:
     for _ in range(int(large_ranges.STALLED_S / choose_pause_s(1)) + 50):
         member.run_later()
     assert stream.error is not None
-    assert not member.machine.kv.compactor._pinned
+    assert not member.machine.state.kv.compactor._pinned
 
 
 @pytest.mark.parametrize(
@@ -266,7 +268,7 @@ def test_work_ends_when_the_caller_gives_up(method: str, asked: Message) -> None
     answer.closed()
     member.run_later()
     assert not member.later
-    assert not member.machine.kv.compactor._pinned
+    assert not member.machine.state.kv.compactor._pinned
     assert (answer.body, answer.error) == (None, None)
 
 
@@ -299,7 +301,7 @@ def test_a_transaction_that_only_reads_takes_turns_and_sees_one_revision(
 ) -> None:
     monkeypatch.setattr(limits, "LARGE_KEYS", large_keys)
     member = filled()
-    kv = member.machine.kv
+    kv = member.machine.state.kv
     revision, body = apply_txn(kv, reading_txn())
     answer = member.call("Txn", reading_txn())
     assert answer.body is None, "it waits for its turn"
@@ -318,7 +320,7 @@ def test_a_transaction_that_only_reads_takes_turns_and_sees_one_revision(
 @pytest.mark.parametrize("trouble", ["given up", "snapshot"])
 def test_a_transaction_that_cannot_be_answered_reads_no_more(trouble: str) -> None:
     member = filled()
-    kv = member.machine.kv
+    kv = member.machine.state.kv
     answer = member.call("Txn", reading_txn())
     member.run_later()
     assert kv.compactor._pinned
@@ -365,7 +367,7 @@ def test_under_overload_some_lists_finish_in_every_period(connections: int) -> N
     while member.later:
         member.run_later()
     assert all(answer.body for answer, _ in calls.values())
-    assert not member.machine.kv.compactor._pinned
+    assert not member.machine.state.kv.compactor._pinned
 
 
 def test_clients_that_do_not_read_hold_up_no_list(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -123,7 +123,7 @@ def test_snapshot_requires_root_after_the_export(was_on: bool, caller: Caller) -
 def test_snapshot_is_refused_after_a_password_change(changed: str) -> None:
     member, stream = laggard(), Stream()
     member.catch_up()
-    member.machine.tokens.assign("token", "root")
+    member.machine.local.tokens.assign("token", "root")
     SnapshotStream(member.service("Maintenance"), stream, Caller("token")).receive(b"")
     change(member, AuthOp.USER_CHANGE_PASSWORD, ma.AuthUserChangePasswordRequest(changed))
     member.give(Mock(size_bytes=0, next_chunk=lambda: None))

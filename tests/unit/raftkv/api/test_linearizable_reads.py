@@ -104,7 +104,7 @@ def with_waiting_lock() -> tuple[Unconfirmed, Answer]:
     member.must("Lock", ml.LockRequest(b"l", 1), ml.LockResponse)
     waiting = member.call("Lock", ml.LockRequest(b"l", 2))
     member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
-    for delivery in member.machine.hub.take_deliveries():
+    for delivery in member.machine.local.hub.take_deliveries():
         for stream, watch_ids in delivery.receivers:
             stream.deliver(delivery, watch_ids)  # type: ignore[attr-defined]
     member.run_later()
@@ -125,7 +125,7 @@ def test_refused_lock_waiter_leaves_the_queue() -> None:
     member, waiting = with_waiting_lock()
     member.waiting.pop().rejected(Rejected([], Rejection.LEADER_CHANGED))
     assert waiting.error == TIMEOUT
-    assert member.machine.kv.latest(b"l/2") is None
+    assert member.machine.state.kv.latest(b"l/2") is None
 
 
 def begin_copy(member: OneMember) -> None:

@@ -46,7 +46,7 @@ class Delaying(OneMember):
         answer = partial(waiter.applied, self.apply(command))
         if command[0] == CommandKind.DELETE_RANGE:
             key = decode(m.DeleteRangeRequest, command[1:]).key
-            self.deleted_at[key].add(self.machine.kv.revision)
+            self.deleted_at[key].add(self.machine.state.kv.revision)
         if self.chance.random() < 0.3:
             self.delayed.append(answer)
         else:
@@ -128,7 +128,7 @@ def tell(seed: int, method: str) -> int:
     """One story; in how many of its steps the lock was held."""
     chance = random.Random(seed)
     member = Delaying(chance)
-    kv = member.machine.kv
+    kv = member.machine.state.kv
     candidates = [Candidate(lease) for lease in range(1, chance.choice((3, 4)))]
     for one in candidates:
         member.apply(encode_grant(one.lease, 100))

@@ -14,6 +14,7 @@ from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.codecs.commands import encode_grant
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.store.index import NEWEST, Origin, Page, bounds_of
 from raftkv.store.interfaces import NoRows
 from raftkv.store.memory_index import MemoryIndex
@@ -78,12 +79,12 @@ def test_cancelled_waiter_leaves_the_queue() -> None:
     assert gone.closed is not None
     gone.closed()
     member.deliver()
-    assert member.machine.kv.latest(b"l/2") is None
+    assert member.machine.state.kv.latest(b"l/2") is None
     assert next_one.body is None
     member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
     member.deliver()
     assert holds(next_one, 3)
-    assert not member.machine.hub.watchers_count
+    assert not member.machine.local.hub.watchers_count
 
 
 @pytest.mark.parametrize("trouble", ["none", "out of touch", "slow"])
@@ -102,8 +103,8 @@ def test_first_key_is_deleted_only_right_after_a_cancellation(trouble: str) -> N
     assert gone.closed is not None
     gone.closed()
     member.deliver()
-    assert (member.machine.kv.latest(b"l/2") is None) == (trouble == "none")
-    assert not member.machine.hub.watchers_count
+    assert (member.machine.state.kv.latest(b"l/2") is None) == (trouble == "none")
+    assert not member.machine.local.hub.watchers_count
 
 
 def test_partitioned_member_keeps_the_first_key(
@@ -118,7 +119,7 @@ def test_partitioned_member_keeps_the_first_key(
         patch.setattr(member, "read", lambda one: one.rejected(Rejected([], Rejection.NO_LEADER)))
         member.deliver()
     assert waiting.error is not None
-    assert member.machine.kv.latest(b"l/2") is not None
+    assert member.machine.state.kv.latest(b"l/2") is not None
 
 
 @pytest.mark.parametrize("method", ["Lock", "Campaign"])
@@ -135,7 +136,7 @@ def test_late_cancellation_does_not_release_a_retried_lock(
     member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
     if is_compacted:
         member.must(
-            "Compact", m.CompactionRequest(member.machine.kv.revision), m.CompactionResponse
+            "Compact", m.CompactionRequest(member.machine.state.kv.revision), m.CompactionResponse
         )
     commands: list[tuple[bytes, ResultWaiter]] = []
     monkeypatch.setattr(member, "propose", lambda *one: commands.append(one))
@@ -152,7 +153,7 @@ def test_late_cancellation_does_not_release_a_retried_lock(
     member.deliver()
     assert again.error is None
     assert (again.body is not None) != holds(third, 3)
-    assert member.machine.kv.latest(b"l/2") is not None
+    assert member.machine.state.kv.latest(b"l/2") is not None
 
 
 def test_a_lock_is_answered_with_a_revision_at_which_it_was_held(
@@ -190,7 +191,7 @@ def test_a_change_is_answered_with_its_own_revision(
         lagging.setattr(member, "propose", lambda *one: commands.append(one))
         answer = member.call(method, request)
     command, waiter = commands.pop()
-    result, changed_at = member.apply(command), member.machine.kv.revision
+    result, changed_at = member.apply(command), member.machine.state.kv.revision
     member.must("Put", m.PutRequest(b"other"), m.PutResponse)
     waiter.applied(result)
     assert answer.body == HeaderEncoder(1, 2).encode(changed_at, member.term)
@@ -199,16 +200,16 @@ def test_a_change_is_answered_with_its_own_revision(
 def test_a_lock_that_was_won_at_once_is_taken_again_without_a_write() -> None:
     member = with_leases(1)
     lock(member, 1)
-    revision = member.machine.kv.revision
+    revision = member.machine.state.kv.revision
     assert holds(lock(member, 1), 1)
-    assert member.machine.kv.revision == revision
+    assert member.machine.state.kv.revision == revision
 
 
 def test_lock_without_a_lease_gets_one_for_a_minute() -> None:
     member = OneMember()
     answer = lock(member, 0)
     assert answer.body is not None
-    (lease,) = member.machine.lessor.leases.values()
+    (lease,) = member.machine.state.lessor.leases.values()
     assert lease.granted_s == 60
     assert decode(ml.LockResponse, answer.body).key == b"l/%x" % lease.lease_id
 
@@ -218,7 +219,7 @@ def test_a_lock_that_is_taken_again_keeps_what_its_holder_wrote() -> None:
     assert holds(lock(member, 1), 1)
     member.must("Put", m.PutRequest(b"l/1", b"host 7", 1), m.PutResponse)
     assert holds(lock(member, 1), 1)
-    row = member.machine.kv.latest(b"l/1")
+    row = member.machine.state.kv.latest(b"l/1")
     assert row is not None
     assert decode(m.KeyValue, row).value == b"host 7"
 
@@ -237,7 +238,7 @@ def test_a_candidate_that_resigned_meanwhile_does_not_come_back() -> None:
     again = member.call("Campaign", ml.CampaignRequest(b"e", 1, b"b"))
     assert again.error is not None
     assert again.error.message == "mutex: session is expired"
-    assert member.machine.kv.latest(b"e/1") is None, "others would wait for it"
+    assert member.machine.state.kv.latest(b"e/1") is None, "others would wait for it"
 
 
 def test_observers_see_values_that_are_proclaimed_at_once() -> None:
@@ -270,7 +271,7 @@ def test_observers_see_every_leader_and_value() -> None:
     seen = [decode(ml.LeaderResponse, body).kv for body in stream.sent]
     assert [kv.value for kv in seen if kv is not None] == [b"a", b"c", b"b"]
     observation.close()
-    assert not member.machine.hub.watchers_count
+    assert not member.machine.local.hub.watchers_count
 
 
 class CountingIndex(MemoryIndex):
@@ -298,7 +299,7 @@ class Batching(OneMember):
         super().__init__()
         self.store = KeyValueStore(NoRows())
         self.store.index = CountingIndex(self.store.rows)
-        self.machine = Machine(self.store, TreeV2())
+        self.machine = Machine(ReplicatedState(self.store, TreeV2()))
         self.proposed: list[tuple[bytes, ResultWaiter]] = []
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:

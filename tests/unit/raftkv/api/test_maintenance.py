@@ -74,8 +74,8 @@ def test_a_hash_goes_on_when_the_index_moves_into_the_files(
     answer = member.call("HashKV", m.HashKVRequest())
     member.run_later()
     assert answer.body is None
-    member.machine.kv.rows.view = DictRows()
-    member.machine.kv.use_lmdb_index(member.machine.kv.index.live_count, 0)
+    member.machine.state.kv.rows.view = DictRows()
+    member.machine.state.kv.use_lmdb_index(member.machine.state.kv.index.live_count, 0)
     while member.later:
         member.run_later()
     assert answer.body is not None

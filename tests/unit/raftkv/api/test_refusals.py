@@ -42,9 +42,9 @@ def test_refusal_leaks_no_memory(name: str, request_: Message) -> None:
 def test_malformed_message_is_refused_on_a_retry() -> None:
     """It is decoded only once this member knows the login."""
     member = OneMember()
-    member.machine.auth.enabled = True
+    member.machine.state.auth.enabled = True
     answer = member.call_bytes(METHODS["Put"], b"\xff\xff", Caller("ahead.99"))
-    member.machine.auth.enabled = False
+    member.machine.state.auth.enabled = False
     member.deliver()
     assert answer.error is not None
     assert answer.error.message.startswith("grpc: error unmarshalling request")

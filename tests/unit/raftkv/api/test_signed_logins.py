@@ -23,7 +23,7 @@ NAMES = ("ann", "bob")
 
 
 def logins_of(host: OneMember) -> JwtLogins:
-    return JwtLogins(host.machine, JwtTokens("HS256", b"", SECRET, 60), lambda: 0.0)
+    return JwtLogins(host.machine.state, JwtTokens("HS256", b"", SECRET, 60), lambda: 0.0)
 
 
 class History:
@@ -34,7 +34,7 @@ class History:
         self._host = OneMember()
         self._logins = logins_of(self._host)
         self._unique = map(str, itertools.count())
-        self._snapshots = [export_auth(self._host.machine.auth)]
+        self._snapshots = [export_auth(self._host.machine.state.auth)]
         self._tokens: dict[str, tuple[str, bytes]] = {}
         """For which user and password each was given."""
         self._since_restore: set[str] = set()
@@ -42,7 +42,7 @@ class History:
     def step(self) -> None:
         steps = (self._log_in, self._set_password, self._delete, self._add_role, self._save)
         self._chance.choice((*steps, *steps, self._restore))(self._chance.choice(NAMES))
-        users = self._host.machine.auth.users
+        users = self._host.machine.state.auth.users
         for token, (name, password) in self._tokens.items():
             if name not in users or users[name].password != password:
                 assert self._logins.user_of(token) is None
@@ -50,7 +50,7 @@ class History:
                 assert self._logins.user_of(token) == name
 
     def _log_in(self, name: str) -> None:
-        user = self._host.machine.auth.users.get(name)
+        user = self._host.machine.state.auth.users.get(name)
         if user is not None:
             answers: list[object] = []
             self._logins.issue(name, user.credential_revision, answers.append)
@@ -58,7 +58,7 @@ class History:
             self._since_restore.add(str(answers[0]))
 
     def _set_password(self, name: str) -> None:
-        auth, hashed = self._host.machine.auth, next(self._unique)
+        auth, hashed = self._host.machine.state.auth, next(self._unique)
         if name in auth.users:
             request = m.AuthUserChangePasswordRequest(name, hashedPassword=hashed)
             auth.apply(AuthOp.USER_CHANGE_PASSWORD, request)
@@ -66,19 +66,21 @@ class History:
             auth.apply(AuthOp.USER_ADD, m.AuthUserAddRequest(name, hashedPassword=hashed))
 
     def _delete(self, name: str) -> None:
-        if name in self._host.machine.auth.users:
-            self._host.machine.auth.apply(AuthOp.USER_DELETE, m.AuthUserNameRequest(name))
+        if name in self._host.machine.state.auth.users:
+            self._host.machine.state.auth.apply(AuthOp.USER_DELETE, m.AuthUserNameRequest(name))
 
     def _add_role(self, _: str) -> None:
-        self._host.machine.auth.apply(AuthOp.ROLE_ADD, m.AuthRoleAddRequest(next(self._unique)))
+        self._host.machine.state.auth.apply(
+            AuthOp.ROLE_ADD, m.AuthRoleAddRequest(next(self._unique))
+        )
 
     def _save(self, _: str) -> None:
-        self._snapshots.append(export_auth(self._host.machine.auth))
+        self._snapshots.append(export_auth(self._host.machine.state.auth))
 
     def _restore(self, _: str) -> None:
         buckets = self._chance.choice(self._snapshots)
         users, roles = ([row for _, row in buckets[name]] for name in (AUTH_USERS, AUTH_ROLES))
-        self._host.machine.auth = import_auth(dict(buckets[AUTH]), users, roles)
+        self._host.machine.state.auth = import_auth(dict(buckets[AUTH]), users, roles)
         self._since_restore.clear()
 
 
@@ -101,7 +103,7 @@ def sign_elsewhere(claims: dict[str, object]) -> str:
 def test_a_token_with_the_claims_of_etcd_goes_by_its_revision() -> None:
     """Earlier versions sign such tokens, too."""
     host = OneMember()
-    auth = host.machine.auth
+    auth = host.machine.state.auth
     auth.apply(AuthOp.USER_ADD, m.AuthUserAddRequest("ann", hashedPassword="old"))
     token = sign_elsewhere({"username": "ann", "revision": auth.revision, "exp": 60})
     assert logins_of(host).user_of(token) == "ann"

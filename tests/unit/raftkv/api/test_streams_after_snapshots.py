@@ -45,9 +45,9 @@ def secured() -> OneMember:
 
 def install(member: OneMember, leader: OneMember) -> None:
     """In the driver's order."""
-    machine, seen = member.machine, member.machine.kv.revision
+    machine, seen = member.machine, member.machine.state.kv.revision
     machine.replace(leader.machine)
-    watchers: Any = machine.hub.take_all(seen)
+    watchers: Any = machine.local.hub.take_all(seen)
     for watcher in watchers:
         watcher.stream.catch_up_later(watcher)
     member.subscribers.deliver()
@@ -77,7 +77,7 @@ def test_stream_uses_the_permissions_of_the_installed_snapshot(
 def test_an_observer_of_a_standby_that_is_being_filled_again() -> None:
     member, leader = secured(), secured()
     stream = open_stream(member, OBSERVE)
-    leader.machine.standby.phase = Phase.COPYING
+    leader.machine.state.standby.phase = Phase.COPYING
     install(member, leader)
     assert stream.error == COPY_INCOMPLETE
     assert member.call("Keys", UsageRequest(), USER).error == COPY_INCOMPLETE
@@ -92,7 +92,7 @@ def secured_v2() -> OneMember:
         (V2AuthOp.PUT_USER, {"user": "u", "password": password, "roles": ["r"]}),
         (V2AuthOp.ENABLE, {}),
     ):
-        member.machine.v2_auth.apply(op, body)
+        member.machine.state.v2_auth.apply(op, body)
     return member
 
 
@@ -108,8 +108,8 @@ def test_a_login_of_version_2_that_is_being_checked(make: Any, is_revoked: bool)
         change = ma.AuthUserChangePasswordRequest("u", "other")
         leader.must("UserChangePassword", change, ma.HeaderOnly, ROOT)
     elif is_revoked:
-        leader.machine.v2_auth.apply(V2AuthOp.DELETE_USER, {"user": "u"})
-    leader.machine.tree.set("/k", "secret", 0, 0, is_dir=False)
+        leader.machine.state.v2_auth.apply(V2AuthOp.DELETE_USER, {"user": "u"})
+    leader.machine.state.tree.set("/k", "secret", 0, 0, is_dir=False)
     install(member, leader)
     member.run_held_aside()
     assert answer.status == (401 if is_revoked else 200)

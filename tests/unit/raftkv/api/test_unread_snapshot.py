@@ -18,7 +18,7 @@ def test_only_a_long_pause_ends_a_snapshot(pause_s, errors):
     now_s, timers, sent_s = 0.0, [], []
     service = Mock(headers=Mock(make=ResponseHeader))
     service.backend.export_snapshot = lambda deliver: deliver(file)
-    service.machine.auth.enabled = False
+    service.machine.state.auth.enabled = False
     service.consensus.read = lambda waiter: waiter.ready()
     service.scheduler.call_later = lambda *timer: timers.append(timer)
     stream = SimpleNamespace(

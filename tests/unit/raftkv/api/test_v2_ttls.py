@@ -26,4 +26,4 @@ def test_ttl_starts_after_a_read_barrier_in_the_same_term(elections_count: int) 
     last_term = member.term + elections_count
     request = HttpRequest("PUT", "/v2/keys/lock", "value=v&ttl=10", {}, b"")
     member.api.http.v2.keys.handle(request, HttpAnswer())  # type: ignore[arg-type]
-    assert member.machine.tree.next_expiry_ms == 5_010_000
+    assert member.machine.state.tree.next_expiry_ms == 5_010_000

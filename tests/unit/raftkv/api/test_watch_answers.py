@@ -199,8 +199,8 @@ def test_watches_get_events_while_their_cohort_is_released() -> None:
     for _ in range(count):
         watching.create(m.WatchCreateRequest(b"a"))
     machine = watching.member.machine
-    for watcher in machine.hub.take_all(machine.kv.revision):  # as after a snapshot
-        watching.watch.catch_up_later(watcher)
+    for watcher in machine.local.hub.take_all(machine.state.kv.revision):  # as after a snapshot
+        watching.watch.watches.catch_up_later(watcher)
     watching.member.run_later()
     watching.put(b"a")
     for _ in range(5):

@@ -109,7 +109,7 @@ def test_what_was_checked_before_users_changed_is_not_done() -> None:
     assert isinstance(one.change(V2AuthOp.ENABLE), V2AuthError)
     one.change(V2AuthOp.PUT_USER, user="root", password="h")
     assert one.change(V2AuthOp.ENABLE) == (200, None)
-    state = one.machine.v2_auth
+    state = one.machine.state.v2_auth
     now = state.revision
     for stale in (
         write,
@@ -120,7 +120,7 @@ def test_what_was_checked_before_users_changed_is_not_done() -> None:
     assert one.change(V2AuthOp.DISABLE) is AUTH_OLD_REVISION
     assert isinstance(one.apply(encode_v2_checked(now, write)), EventV2)
     assert one.change(V2AuthOp.DISABLE, wrapped_at=now) == (200, None)
-    assert not one.machine.is_guarded
+    assert not one.machine.state.is_guarded
     assert isinstance(one.apply(encode_v2_checked(now, write)), EventV2)
-    taken = one.machine.take_unflushed()
+    taken = one.machine.unflushed.take()
     assert {key[:2] for _, key, _ in taken.others} == {b"2s", b"2u", b"2r"}

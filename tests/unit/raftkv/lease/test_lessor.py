@@ -42,7 +42,7 @@ def apply(machine: Machine, command: bytes) -> object:
 
 def attached(machine: Machine) -> dict[bytes, int]:
     """What the rows say."""
-    return dict(machine.kv.index.leased_keys())
+    return dict(machine.state.kv.index.leased_keys())
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -67,18 +67,18 @@ def test_keys_hang_on_what_their_rows_say(seed: int) -> None:
                 ]
             ),
         )
-        lessor = machine.lessor
+        lessor = machine.state.lessor
         assert lessor.key_lease == attached(machine)
         for lease_id, found in lessor.leases.items():
             assert set(found.keys) == {k for k, i in lessor.key_lease.items() if i == lease_id}
-        for table, name, row in machine.take_unflushed().others:
+        for table, name, row in machine.unflushed.take().others:
             assert table is Table.LEASES
             if row is None:
                 del stored[name]
             else:
                 stored[name] = row
         loaded = Lessor.load(stored.items())
-        loaded.attach_all(machine.kv.index.leased_keys())
+        loaded.attach_all(machine.state.kv.index.leased_keys())
         assert {i: x.granted_s for i, x in loaded.leases.items()} == {
             i: x.granted_s for i, x in lessor.leases.items()
         }
@@ -91,13 +91,13 @@ def test_what_a_leader_of_before_says_is_void() -> None:
     apply(machine, put(b"k", 1))
     apply(machine, encode_lease_expire(TERM - 1, [1]))
     apply(machine, encode_checkpoint(TERM - 1, [(1, 3)]))
-    assert machine.lessor.leases[1].remaining_s == 100
-    assert machine.kv.latest(b"k") is not None
+    assert machine.state.lessor.leases[1].remaining_s == 100
+    assert machine.state.kv.latest(b"k") is not None
     apply(machine, encode_checkpoint(TERM, [(1, 3), (99, 5)]))
-    assert machine.lessor.leases[1].remaining_s == 3
+    assert machine.state.lessor.leases[1].remaining_s == 3
     apply(machine, encode_lease_expire(TERM, [1, 99]))
-    assert not machine.lessor.leases
-    assert machine.kv.latest(b"k") is None
+    assert not machine.state.lessor.leases
+    assert machine.state.kv.latest(b"k") is None
 
 
 def test_a_lease_with_many_keys_goes_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,16 +106,16 @@ def test_a_lease_with_many_keys_goes_in_pieces(monkeypatch: pytest.MonkeyPatch) 
     apply(machine, encode_grant(1, 100))
     for number in range(35):
         apply(machine, put(b"k%02d" % number, 1))
-    before = machine.kv.revision
+    before = machine.state.kv.revision
     left = []
-    while 1 in machine.lessor.leases:
+    while 1 in machine.state.lessor.leases:
         apply(machine, encode_lease_expire(TERM, [1]))
-        left.append(len(machine.lessor.key_lease))
-        if 1 in machine.lessor.leases:
+        left.append(len(machine.state.lessor.key_lease))
+        if 1 in machine.state.lessor.leases:
             refused = apply(machine, put(b"late", 1))
             assert isinstance(refused, RequestError)
     assert left == [25, 15, 5, 0]
-    assert machine.kv.revision == before + 4
+    assert machine.state.kv.revision == before + 4
 
 
 def test_the_lease_of_a_row() -> None:
@@ -124,7 +124,7 @@ def test_the_lease_of_a_row() -> None:
         apply(machine, encode_grant(lease, 100))
     apply(machine, put(b"a", 127))
     apply(machine, put(b"b", 0))
-    assert [lease_of(machine.kv.latest(key) or b"") for key in (b"a", b"b")] == [127, 0]
+    assert [lease_of(machine.state.kv.latest(key) or b"") for key in (b"a", b"b")] == [127, 0]
 
 
 class CountedKey(bytes):

@@ -35,18 +35,18 @@ class Applier:
         self.machine.level = 2
 
     def flush(self, index: int, term: int) -> None:
-        taken = self.machine.take_unflushed()
+        taken = self.machine.unflushed.take()
         rows = [(change.row_id.to_bytes(8, "big"), change.row) for change in taken.rows]
         if taken.is_anew:
             self.environment.clear(Table.ROWS)
-            self.machine.kv.rows.view = self.view
+            self.machine.state.kv.rows.view = self.view
         self.environment.append_rows(Table.ROWS, rows)
         others = [(Table.V2, n.to_bytes(8, "big"), row) for n, row in taken.v2.items()]
         meta = meta_rows(index, term, b"", self.machine)
         self.environment.write_rows([*others, *taken.others, *meta])
         self.environment.commit()
         self.view.view.renew()
-        self.machine.kv.mark_flushed([change.row_id for change in taken.rows])
+        self.machine.state.kv.mark_flushed([change.row_id for change in taken.rows])
         self.flushed, self.term = Index(index), Term(term)
 
     def crash(self) -> None:
@@ -70,10 +70,12 @@ def test_members_that_differ_in_all_else_apply_alike(
         entry = (Index(number), term, entries.next(plain.machine, term))
         log.append(entry)
         plain.machine.apply(*entry, False)
-        highest = max(highest, plain.machine.kv.revision)  # a standby may begin anew at the end
+        highest = max(
+            highest, plain.machine.state.kv.revision
+        )  # a standby may begin anew at the end
         prepare_busy(busy, chance, number)
         busy.machine.apply(*entry, True)
-        busy.machine.kv.compactor.prune(100)
+        busy.machine.state.kv.compactor.prune(100)
         apply_and_crash(crashing, log, chance)
         if number % 20 == 0 or number == ENTRIES:
             expected = state_of(plain.machine)
@@ -85,10 +87,10 @@ def test_members_that_differ_in_all_else_apply_alike(
 
 def prepare_busy(busy: Applier, chance: random.Random, number: int) -> None:
     machine = busy.machine
-    machine.tokens = SimpleTokens(chance.randrange(1, 1000))
+    machine.local.tokens = SimpleTokens(chance.randrange(1, 1000))
     if number % 50 == 1:
-        machine.hub.add(Watcher(object(), number, b"a", b"z", machine.kv.revision + 1))
-    machine.hub.take_deliveries()
+        machine.local.hub.add(Watcher(object(), number, b"a", b"z", machine.state.kv.revision + 1))
+    machine.local.hub.take_deliveries()
     if number % 7 == 0:
         busy.flush(number - 1, 1)
 

@@ -25,15 +25,15 @@ def change(machine: Machine, op: AuthOp, request: object) -> None:
 
 def copy_of(machine: Machine) -> Machine:
     other = new_machine()
-    other.auth = AuthState.load(machine.auth.rows())
+    other.state.auth = AuthState.load(machine.state.auth.rows())
     return other
 
 
 def test_tokens_end_with_a_password_that_changed_meanwhile() -> None:
     machine = with_user(b"old")
-    machine.tokens.assign("token", "alice")
+    machine.local.tokens.assign("token", "alice")
     machine.replace(copy_of(machine))
-    assert machine.tokens.user_of("token", 0) == "alice", "nothing has changed"
+    assert machine.local.tokens.user_of("token", 0) == "alice", "nothing has changed"
     newer = copy_of(machine)
     change(
         newer,
@@ -41,4 +41,4 @@ def test_tokens_end_with_a_password_that_changed_meanwhile() -> None:
         ma.AuthUserChangePasswordRequest("alice", hashedPassword="new"),
     )
     machine.replace(newer)
-    assert machine.tokens.user_of("token", 0) is None
+    assert machine.local.tokens.user_of("token", 0) is None

@@ -17,6 +17,7 @@ from raftkv.replica.inputs import AskLeases, Boot, Input, Persisted, Propose, Ti
 from raftkv.replica.leases import LeaseAnswer, LeaseAsks, LeaseQuestion
 from raftkv.replica.members.membership import bootstrap_entries
 from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.step import Replica
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
@@ -31,7 +32,7 @@ class Promises(Machine):
     """Sees that no entry takes from a lease what it was granted."""
 
     def __init__(self) -> None:
-        super().__init__(KeyValueStore(NoRows()), TreeV2())
+        super().__init__(ReplicatedState(KeyValueStore(NoRows()), TreeV2()))
         self.now_ms = 0
         self._until_ms: dict[int, int] = {}
 

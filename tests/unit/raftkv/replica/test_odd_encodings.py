@@ -79,7 +79,7 @@ def test_what_one_accepts_all_read_alike(seed: int) -> None:
         else:
             behind_worker.call_bytes(METHODS[name], data, Caller())
         assert behind_worker.machine.chain == member.machine.chain, (name, data)
-    assert member.machine.kv.revision > 500
+    assert member.machine.state.kv.revision > 500
 
 
 @pytest.mark.parametrize("has_long_tags", [False, True])

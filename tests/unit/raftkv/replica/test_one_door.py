@@ -76,7 +76,7 @@ def ask_v2(host: OneMember, chance: random.Random) -> int:
 def let_all_in(host: OneMember) -> None:
     """The next caller has no login, and writes."""
     host.apply(commands.encode_auth(AuthOp.DISABLE, b""))
-    for member, alarm in sorted(host.machine.alarms.active):
+    for member, alarm in sorted(host.machine.state.alarms.active):
         host.apply(commands.encode_alarm(CommandKind.ALARM, member, alarm, is_raised=False))
 
 
@@ -189,6 +189,6 @@ def test_logs_of_earlier_versions_are_read_past_what_no_row_can_hold(tmp_path: P
     host, ways = OneMember(), WaysBack(tmp_path)
     host.use_machine(ways.machine)
     host.apply(struct.pack(">BBQI", CommandKind.ALARM, 1, 7, 300))
-    assert not host.machine.alarms.active
+    assert not host.machine.state.alarms.active
     ways.check()
     ways.close()

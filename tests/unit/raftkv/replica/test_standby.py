@@ -23,6 +23,7 @@ from raftkv.replica.codecs.commands import (
     encode_v2_auth,
 )
 from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import (
     COPY_INCOMPLETE,
     HOLDS_DATA,
@@ -46,7 +47,7 @@ class Member:
     """A cluster of one: applies what it is given."""
 
     def __init__(self) -> None:
-        self.machine = Machine(KeyValueStore(NoRows()), TreeV2())
+        self.machine = Machine(ReplicatedState(KeyValueStore(NoRows()), TreeV2()))
         self.index = 0
 
     def apply(self, command: bytes) -> object:
@@ -60,10 +61,10 @@ class Member:
         return self.apply(put(key, value, lease))
 
     def rows(self, after: int) -> list[Row]:
-        return list(self.machine.kv.history(after + 1))
+        return list(self.machine.state.kv.history(after + 1))
 
     def hash(self, revision: int = 0) -> int:
-        work = KeyValueHash(self.machine.kv, revision)
+        work = KeyValueHash(self.machine.state.kv, revision)
         while not work.step():
             pass
         return work.value
@@ -81,18 +82,18 @@ def following(primary: Member, standby: Member | None = None) -> Member:
     """A standby that has a copy; a new one, unless it is given."""
     standby = standby or Member()
     standby.do(StandbyOp.BEGIN, other="http://p:2379", source_id=7)
-    number = standby.machine.standby.number
+    number = standby.machine.state.standby.number
     rows = primary.rows(0)
     standby.do(StandbyOp.ROWS, number=number, rows=encode_rows(rows))
-    revision = primary.machine.kv.revision
+    revision = primary.machine.state.kv.revision
     standby.do(StandbyOp.COMPLETE, number=number, after=len(rows), revision=revision, source_id=7)
-    assert standby.machine.standby.phase == Phase.FOLLOWING
+    assert standby.machine.state.standby.phase == Phase.FOLLOWING
     return standby
 
 
 def repeat(standby: Member, primary: Member, after: int) -> object:
     rows = encode_rows(primary.rows(after))
-    number = standby.machine.standby.number
+    number = standby.machine.state.standby.number
     return standby.do(StandbyOp.ROWS, number=number, after=after, rows=rows)
 
 
@@ -102,23 +103,25 @@ def test_rows_bring_revisions_versions_and_leases() -> None:
     for value in (b"1", b"2", b"3"):
         primary.put(b"a", value)
     standby = following(primary)
-    before = primary.machine.kv.revision
+    before = primary.machine.state.kv.revision
     primary.put(b"b", b"x", lease=5)
     primary.apply(delete(b"a"))
     primary.put(b"a", b"again")
     repeat(standby, primary, before)
     assert standby.hash() == primary.hash()
     for key in (b"a", b"b"):
-        assert standby.machine.kv.index.revisions(key) == primary.machine.kv.index.revisions(key)
-    assert standby.machine.kv.index.live_count == 2
-    assert list(standby.machine.lessor.leases[5].keys) == [b"b"]
+        assert standby.machine.state.kv.index.revisions(
+            key
+        ) == primary.machine.state.kv.index.revisions(key)
+    assert standby.machine.state.kv.index.live_count == 2
+    assert list(standby.machine.state.lessor.leases[5].keys) == [b"b"]
 
 
 def test_rows_that_come_twice_are_passed_over_and_a_gap_is_refused() -> None:
     primary = Member()
     primary.put(b"a")
     standby = following(primary)
-    start = primary.machine.kv.revision
+    start = primary.machine.state.kv.revision
     primary.put(b"b")
     primary.put(b"c")
     assert repeat(standby, primary, start + 1) == VOID
@@ -133,11 +136,11 @@ def test_what_the_leader_before_had_under_way_is_void() -> None:
     primary = Member()
     primary.put(b"a")
     standby = following(primary)
-    old = standby.machine.standby.number
+    old = standby.machine.state.standby.number
     standby.do(StandbyOp.BEGIN, other="http://p:2379")
     rows = encode_rows(primary.rows(0))
     assert standby.do(StandbyOp.ROWS, number=old, rows=rows) == VOID
-    number = standby.machine.standby.number
+    number = standby.machine.state.standby.number
     assert isinstance(standby.do(StandbyOp.ROWS, number=number, rows=rows), tuple)
     assert standby.do(StandbyOp.ROWS, number=number, rows=rows) == VOID, "the same piece twice"
     assert standby.do(StandbyOp.COMPLETE, number=number, after=9) == VOID, "a piece is missing"
@@ -146,7 +149,7 @@ def test_what_the_leader_before_had_under_way_is_void() -> None:
 def test_an_incomplete_copy_shows_nothing() -> None:
     standby = following(Member())
     standby.do(StandbyOp.BEGIN)
-    kv = standby.machine.kv
+    kv = standby.machine.state.kv
     with pytest.raises(RequestError, match="being filled"):
         kv.check_revision(0)
     with pytest.raises(RequestError, match="being filled"):
@@ -182,10 +185,10 @@ def test_a_standby_refuses_writes_of_v2_in_its_own_form() -> None:
 
 def test_leases_stand_still_until_the_promotion() -> None:
     standby = following(Member())
-    number = standby.machine.standby.number
+    number = standby.machine.state.standby.number
     standby.do(StandbyOp.ROWS, number=number, leases=[FollowedLease(3, 30), FollowedLease(4, 40)])
     standby.do(StandbyOp.ROWS, number=number, leases=[FollowedLease(3, 50)], ended=[4])
-    lessor = standby.machine.lessor
+    lessor = standby.machine.state.lessor
     assert {i: lease.remaining_s for i, lease in lessor.leases.items()} == {3: 50}
     assert lessor.is_frozen
     standby.do(StandbyOp.PROMOTE, number=number)
@@ -196,10 +199,10 @@ def test_a_promotion_needs_what_the_primary_had() -> None:
     primary = Member()
     primary.put(b"a")
     standby = following(primary)
-    number, revision = standby.machine.standby.number, primary.machine.kv.revision
+    number, revision = standby.machine.state.standby.number, primary.machine.state.kv.revision
     assert standby.do(StandbyOp.PROMOTE, number=number, after=revision + 1) == VOID
     assert isinstance(standby.do(StandbyOp.PROMOTE, number=number, after=revision), tuple)
-    assert standby.machine.standby.promoted_at == revision
+    assert standby.machine.state.standby.promoted_at == revision
     assert isinstance(standby.put(b"b"), tuple)
     assert standby.do(StandbyOp.BEGIN) == HOLDS_DATA, "a flag that still stands changes nothing"
 
@@ -209,7 +212,7 @@ def test_a_promotion_by_force_takes_what_there_is() -> None:
     primary.put(b"a")
     standby = following(primary)
     assert isinstance(standby.do(StandbyOp.PROMOTE, is_forced=True), tuple)
-    assert standby.machine.standby.promoted_at == primary.machine.kv.revision
+    assert standby.machine.state.standby.promoted_at == primary.machine.state.kv.revision
     assert "took over already, at revision 2" in str(standby.do(StandbyOp.PROMOTE, is_forced=True))
 
 
@@ -219,9 +222,9 @@ def test_who_cannot_take_over_says_what_it_is() -> None:
     standby = following(primary)
 
     def refusal(member: Member) -> str:
-        return str(find_promotion_refusal(member.machine.standby))
+        return str(find_promotion_refusal(member.machine.state.standby))
 
-    assert find_promotion_refusal(standby.machine.standby) is None
+    assert find_promotion_refusal(standby.machine.state.standby) is None
     assert "is no standby: it takes writes" in refusal(primary)
     standby.do(StandbyOp.PROMOTE, is_forced=True)
     assert "took over already, at revision 2" in refusal(standby)
@@ -241,7 +244,7 @@ def test_what_a_cluster_does_not_do_names_its_part() -> None:
     primary = Member()
     primary.do(StandbyOp.HAND_OVER, other="http://s:2379", source_id=8)
     assert "is handing over to http://s:2379" in str(primary.do(StandbyOp.BEGIN))
-    primary.do(StandbyOp.RETIRE, number=primary.machine.standby.number)
+    primary.do(StandbyOp.RETIRE, number=primary.machine.state.standby.number)
     for op in (StandbyOp.RETIRE, StandbyOp.HAND_OVER):
         assert "is retired for http://s:2379" in str(primary.do(op, is_forced=True))
 
@@ -253,12 +256,12 @@ def test_a_primary_hands_over_or_goes_on() -> None:
     refusal = primary.put(b"a")
     assert isinstance(refusal, ApiError)
     assert "handing over to http://s:2379, try again" in refusal.message
-    first = primary.machine.standby.number
+    first = primary.machine.state.standby.number
     assert isinstance(primary.do(StandbyOp.GO_ON, number=first), tuple)
     assert isinstance(primary.put(b"a"), tuple)
     assert primary.do(StandbyOp.RETIRE, number=first) == VOID, "it went on meanwhile"
     primary.do(StandbyOp.HAND_OVER, other="http://s:2379", source_id=8)
-    number = primary.machine.standby.number
+    number = primary.machine.state.standby.number
     assert primary.do(StandbyOp.GO_ON, number=first) == VOID
     assert isinstance(primary.do(StandbyOp.RETIRE, number=number), tuple)
     refusal = primary.put(b"a")
@@ -273,7 +276,7 @@ def test_a_cluster_with_data_of_its_own_is_not_overwritten() -> None:
     assert member.do(StandbyOp.BEGIN) == HOLDS_DATA
     member.do(StandbyOp.RETIRE, is_forced=True)
     assert isinstance(member.do(StandbyOp.BEGIN), tuple)
-    assert member.machine.kv.revision == 1
+    assert member.machine.state.kv.revision == 1
 
 
 def test_watches_end_on_a_member_that_got_the_other_history_as_a_snapshot() -> None:
@@ -290,12 +293,12 @@ def test_watches_end_on_a_member_that_got_the_other_history_as_a_snapshot() -> N
         for member in (lagging, other):
             member.put(b"a")
         for op in steps:
-            number = other.machine.standby.number
+            number = other.machine.state.standby.number
             is_forced = op in (StandbyOp.RETIRE, StandbyOp.PROMOTE)
             result = other.do(op, number=number, is_forced=is_forced, revision=5)
             assert isinstance(result, tuple), (op, result)
         lagging.machine.replace(other.machine)
-        assert (lagging.machine.stranded is not None) == is_over, steps
+        assert lagging.machine.local.must_end_watches == is_over, steps
 
 
 def test_watches_end_on_a_member_that_missed_a_second_promotion_at_the_same_revision() -> None:
@@ -308,10 +311,10 @@ def test_watches_end_on_a_member_that_missed_a_second_promotion_at_the_same_revi
         member.put(b"given up")
     other.do(StandbyOp.RETIRE, is_forced=True)
     following(primary, other).do(StandbyOp.PROMOTE, is_forced=True)
-    assert other.machine.standby.promoted_at == lagging.machine.standby.promoted_at
-    lagging.machine.stranded = None
+    assert other.machine.state.standby.promoted_at == lagging.machine.state.standby.promoted_at
+    lagging.machine.local.must_end_watches = False
     lagging.machine.replace(other.machine)
-    assert lagging.machine.stranded is not None
+    assert lagging.machine.local.must_end_watches
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -324,11 +327,11 @@ def test_a_scrub_reads_the_rows_that_it_was_asked_of_or_none(seed: int) -> None:
         step = chance.choice(("write", "write", "scrub", "copy", "snapshot"))
         if step == "scrub":
             standby.apply(bytes((CommandKind.SCRUB,)))
-            assert standby.machine.scrub[0] == standby.index
+            assert standby.machine.local.scrub[0] == standby.index
             expected[standby.index] = standby.hash()
         elif step == "write":
             primary.put(b"a", chance.randbytes(4))
-            repeat(standby, primary, standby.machine.kv.revision)
+            repeat(standby, primary, standby.machine.state.kv.revision)
         else:  # the primary was restored, and has gone on from there
             primary = Member()
             for _ in range(chance.randrange(8)):
@@ -337,7 +340,7 @@ def test_a_scrub_reads_the_rows_that_it_was_asked_of_or_none(seed: int) -> None:
                 following(primary, standby)
             else:
                 standby.machine.replace(following(primary).machine)
-        index, revision = standby.machine.scrub
+        index, revision = standby.machine.local.scrub
         assert not index or standby.hash(revision) == expected[index]
 
 
@@ -347,6 +350,6 @@ def test_watches_go_on_through_a_snapshot_of_the_same_history() -> None:
     primary.put(b"a")
     repeat(other, primary, 1)
     other.do(StandbyOp.PROMOTE, is_forced=True)
-    lagging.machine.stranded = None
+    lagging.machine.local.must_end_watches = False
     lagging.machine.replace(other.machine)
-    assert lagging.machine.stranded is None
+    assert not lagging.machine.local.must_end_watches

@@ -154,7 +154,7 @@ def test_changes_are_taken_only_while_a_majority_has_room(
 ) -> None:
     leader: Any = Leader()
     leader.is_disk_full, leader.term = own_disk == "full", 0
-    leader.machine = OneMember().machine
+    leader.replicated = OneMember().replicated
     made = make_replicator(leader, tmp_path, list(answers))
     session: Any = SimpleNamespace(revision=1, take=lambda *_: [bytes(1 << 20)] * 3)
     backlog: Any = SimpleNamespace(stop=None, changes=lambda: [(1, [])])

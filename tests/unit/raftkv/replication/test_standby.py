@@ -64,7 +64,7 @@ class Host(OneMember):
 
     @property
     def state(self) -> StandbyState:
-        return self.part.state if self.part else self.machine.standby
+        return self.part.state if self.part else self.machine.state.standby
 
 
 class Clock:
@@ -85,14 +85,14 @@ def test_a_primary_that_nobody_relieves_takes_writes_again() -> None:
     part.tick()
     clock.now_s = HAND_OVER_S - 1
     part.tick()
-    assert host.machine.standby.phase == Phase.HANDING_OVER
+    assert host.machine.state.standby.phase == Phase.HANDING_OVER
     host.apply(encode_standby(StandbyCommand(StandbyOp.HAND_OVER, other="http://s")))
     clock.now_s = HAND_OVER_S + 1
     part.tick()
-    assert host.machine.standby.phase == Phase.HANDING_OVER, "it was asked again"
+    assert host.machine.state.standby.phase == Phase.HANDING_OVER, "it was asked again"
     clock.now_s += HAND_OVER_S + 1
     part.tick()
-    assert host.machine.standby.phase == Phase.PRIMARY
+    assert host.machine.state.standby.phase == Phase.PRIMARY
 
 
 def test_a_standby_that_is_promoted_and_retires_within_a_tick_begins_anew() -> None:
@@ -101,7 +101,7 @@ def test_a_standby_that_is_promoted_and_retires_within_a_tick_begins_anew() -> N
     loop = cast(Any, host).loop = asyncio.new_event_loop()
     loop.close()  # so the threads ask nobody
     part = following(host, Clock())
-    host.machine.standby.phase = Phase.FOLLOWING
+    host.machine.state.standby.phase = Phase.FOLLOWING
     try:
         part.tick()
         before = part.replication
@@ -122,7 +122,7 @@ def test_no_promotion_begins_beside_the_threads_of_a_former_lead() -> None:
     loop = cast(Any, host).loop = asyncio.new_event_loop()
     loop.close()  # so the threads ask nobody
     part = following(host, Clock())
-    host.machine.standby.phase = Phase.FOLLOWING
+    host.machine.state.standby.phase = Phase.FOLLOWING
     heard: list[object] = []
     try:
         part.tick()
@@ -136,7 +136,7 @@ def test_no_promotion_begins_beside_the_threads_of_a_former_lead() -> None:
 
 def test_a_promotion_request_with_dry_run_never_promotes() -> None:
     host, rehearsals = Host(), []
-    host.machine.standby.phase = Phase.FOLLOWING
+    host.machine.state.standby.phase = Phase.FOLLOWING
 
     def switch_over(done: Any, *, is_rehearsal: bool = False) -> None:
         rehearsals.append(is_rehearsal)
@@ -147,7 +147,7 @@ def test_a_promotion_request_with_dry_run_never_promotes() -> None:
     assert (answer.dry_run, answer.pause_us) == (True, 500_000)
     error = host.call("Promote", sm.PromoteRequest(force=True, dry_run=True)).error
     assert "either dry_run or force" in str(error)
-    assert (rehearsals, host.machine.standby.phase) == ([True], Phase.FOLLOWING)
+    assert (rehearsals, host.machine.state.standby.phase) == ([True], Phase.FOLLOWING)
 
 
 def test_of_two_standbys_that_take_over_at_once_one_is_refused() -> None:
@@ -183,7 +183,7 @@ def test_a_primary_hands_over_no_half_of_an_expired_lease(expires: str) -> None:
     else:
         host.propose = propose_behind_expiry  # type: ignore[method-assign]
     assert "expired lease" in str(host.call("HandOver", request).error)
-    assert host.machine.standby.phase == Phase.PRIMARY
+    assert host.machine.state.standby.phase == Phase.PRIMARY
     host.apply(expiry)
     assert host.call("HandOver", request).error is None
 
@@ -196,7 +196,7 @@ def test_a_new_cluster_that_is_to_follow_takes_no_writes() -> None:
     assert "write to its primary, http://p:2379" in str(find_write_refusal(part.state))
     host.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN)))
     assert not part.role.is_beginning
-    number = host.machine.standby.number
+    number = host.machine.state.standby.number
     host.apply(encode_standby(StandbyCommand(StandbyOp.COMPLETE, number, revision=1)))
     host.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
     assert not part.role.is_beginning
@@ -243,10 +243,10 @@ def test_a_member_that_awaits_a_copy_applies_an_entry_as_the_others_do() -> None
     role = bytes((CommandKind.AUTH, AuthOp.ROLE_ADD)) + encode(AuthRoleAddRequest("r"))
     entry = (encode_standby(StandbyCommand(StandbyOp.BEGIN)), role)
     one, other = Host().machine, Host().machine
-    one.await_copy()
+    one.state.await_copy()
     for machine in (one, other):
         machine.apply(Index(11), Term(2), entry, False)
-    assert (one.chain, one.auth.roles) == (other.chain, other.auth.roles)
+    assert (one.chain, one.state.auth.roles) == (other.chain, other.state.auth.roles)
 
 
 def test_a_standby_says_that_its_leader_does_not_follow() -> None:
@@ -254,7 +254,7 @@ def test_a_standby_says_that_its_leader_does_not_follow() -> None:
     host = Host()
     part = following(host, Clock())
     host.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN)))
-    number = host.machine.standby.number
+    number = host.machine.state.standby.number
     host.apply(encode_standby(StandbyCommand(StandbyOp.COMPLETE, number, revision=1)))
     part.tick()
     report = part.report()
@@ -296,7 +296,7 @@ def test_an_old_primary_that_awaits_its_copy_recommends_no_force() -> None:
 def test_a_cluster_with_data_says_why_it_does_not_follow(version: int) -> None:
     host = Host("--follow=http://p:2379")
     if version == 2:
-        host.machine.tree.set("/k", "v", 0, 0, is_dir=False)
+        host.machine.state.tree.set("/k", "v", 0, 0, is_dir=False)
     else:
         host.must("Put", PutRequest(b"k"), PutResponse)
     part = following(host, Clock())
@@ -355,7 +355,7 @@ def read_status(host: Host) -> str:
 @pytest.mark.parametrize("alarm", [AlarmType.NOSPACE, AlarmType.CORRUPT])
 def test_the_status_names_an_alarm(phase: Phase, alarm: AlarmType) -> None:
     host = Host()
-    host.machine.standby.phase = phase
+    host.machine.state.standby.phase = phase
     assert "problem" not in read_status(host)
     host.must("Alarm", AlarmRequest(AlarmAction.ACTIVATE, 7, alarm), AlarmResponse)
     assert f"alarm {alarm.name}" in read_status(host)
@@ -367,7 +367,7 @@ def test_the_status_names_an_alarm(phase: Phase, alarm: AlarmType) -> None:
 )
 def test_the_alarm_of_a_promotion_is_no_damage(phase: Phase, advice: str) -> None:
     host = Host()
-    host.machine.standby.phase = phase
+    host.machine.state.standby.phase = phase
     stop = AlarmRequest(AlarmAction.ACTIVATE, sm.STOP_MARK << 48, AlarmType.CORRUPT)
     host.must("Alarm", stop, AlarmResponse)
     assert advice in read_status(host)
@@ -376,7 +376,7 @@ def test_the_alarm_of_a_promotion_is_no_damage(phase: Phase, advice: str) -> Non
 
 def test_no_lease_expires_during_the_alarm_of_a_promotion() -> None:
     host = Host()
-    host.machine.lessor.grant(7, 2)
+    host.machine.state.lessor.grant(7, 2)
     stop = AlarmRequest(AlarmAction.ACTIVATE, sm.STOP_MARK << 48, AlarmType.CORRUPT)
     host.must("Alarm", stop, AlarmResponse)
     assert not any(map(host.clock.tick, range(0, 10_000, 100)))
@@ -393,7 +393,7 @@ def test_the_status_names_the_full_disk_of_a_primary() -> None:
 
 def test_the_status_names_a_promotion_that_is_under_way() -> None:
     host = Host()
-    host.machine.standby.phase = Phase.FOLLOWING
+    host.machine.state.standby.phase = Phase.FOLLOWING
     part = following(host, Clock())
     cast(Any, host).report = part.report
     part.replication.send(State.failed, "it reads the primary")

@@ -54,7 +54,8 @@ def record(condition: str, looks: str, folder: Path) -> str:
         patch.setattr("time.time", lambda: now_s)
         recorder = Recorder(
             host,
-            host.machine,
+            host.machine.state,
+            host.machine.local,
             host.metrics,
             host,
             host,
@@ -67,7 +68,7 @@ def record(condition: str, looks: str, folder: Path) -> str:
             for look in looks.replace(" ", ""):
                 now_s += LOOK_S
                 if condition in ALARMS:
-                    host.machine.alarms = Alarms(ALARMS[condition] if look == "x" else ())
+                    host.machine.state.alarms = Alarms(ALARMS[condition] if look == "x" else ())
                 else:
                     setattr(host, condition, look == "x")
                 host.later.pop()()

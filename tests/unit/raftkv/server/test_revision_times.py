@@ -33,7 +33,7 @@ class Member:
         self.leader_id = 1
         self.is_cut_off = self.is_disk_full = False
         self.reads: list[Any] = []
-        self.machine: Any = SimpleNamespace(
+        self.state: Any = SimpleNamespace(
             kv=SimpleNamespace(revision=revision), standby=StandbyState()
         )
         self.start()
@@ -42,7 +42,7 @@ class Member:
         self.reads.clear()
         self.times = RevisionTimes(
             self,
-            self.machine,
+            self.state,
             self,
             self.file,
             lambda write: None if self.is_disk_full else write(),
@@ -66,12 +66,12 @@ class Member:
     def live(self, seconds: int, puts: int = 0) -> int:
         """Let time pass, with so many writes in each second; the last revision."""
         for _ in range(seconds):
-            self.machine.kv.revision += puts
+            self.state.kv.revision += puts
             self.wall_s += 1
             self.steady_s += 1
             self.times.look()
             self.answer()
-        return int(self.machine.kv.revision)
+        return int(self.state.kv.revision)
 
     @property
     def known(self) -> MemberTimes:
@@ -105,12 +105,12 @@ def test_each_second_with_changes_is_noted_once(member: Member) -> None:
 def test_an_answer_that_comes_a_second_late_leaves_the_time_open(member: Member) -> None:
     """As when the leader was frozen: a second's writes would count as another one's."""
     member.live(10, puts=1)
-    member.machine.kv.revision += 1
+    member.state.kv.revision += 1
     for part_s in (1.0, 0.8):  # it is asked, and answers
         member.wall_s += part_s
         member.steady_s += part_s
         member.times.look()
-    member.machine.kv.revision += 1
+    member.state.kv.revision += 1
     member.answer()
     with pytest.raises(ArchiveError, match="m1 was away"):
         member.at(11)
@@ -120,7 +120,7 @@ def test_what_was_made_while_a_member_was_away_is_late(member: Member) -> None:
     member.live(10, puts=1)
     member.wall_s += 100
     member.steady_s += 100
-    member.machine.kv.revision += 7
+    member.state.kv.revision += 7
     member.start()
     member.live(10, puts=1)
     assert (member.at(5), member.at(115)) == (6, 23)
@@ -132,7 +132,7 @@ def test_what_was_made_while_a_member_was_away_is_late(member: Member) -> None:
     with pytest.raises(ArchiveError, match="m1 was away"):
         member.at(125)
     member.is_cut_off = False
-    member.machine.kv.revision += 100
+    member.state.kv.revision += 100
     member.live(1)
     member.live(5, puts=1)
     with pytest.raises(ArchiveError, match="m1 was away"):
@@ -325,11 +325,11 @@ def test_slots_of_an_earlier_round_do_not_join_later_ones(
 
 def test_a_standby_knows_times_since_it_took_over(member: Member) -> None:
     member.live(10, puts=1)
-    member.machine.standby.phase = Phase.FOLLOWING
+    member.state.standby.phase = Phase.FOLLOWING
     member.live(10, puts=3)
     with pytest.raises(ArchiveError, match="since when m1 notes times"):
         member.at(5)
-    member.machine.standby.phase = Phase.PRIMARY
+    member.state.standby.phase = Phase.PRIMARY
     member.live(10, puts=2)
     assert member.at(28) == 57
     assert member.known.find_moment(5) == Moment(NOON + 20, 43, is_late=True)
@@ -339,10 +339,10 @@ def test_a_standby_knows_times_since_it_took_over(member: Member) -> None:
 
 @pytest.mark.parametrize("step_s", [-3600, 3600])
 def test_a_clock_that_was_set_on_a_standby_leaves_no_trace(member: Member, step_s: int) -> None:
-    member.machine.standby.phase = Phase.FOLLOWING
+    member.state.standby.phase = Phase.FOLLOWING
     member.wall_s += step_s
     copied = member.live(10_000, puts=1)
-    member.machine.standby.phase = Phase.PRIMARY
+    member.state.standby.phase = Phase.PRIMARY
     member.live(10, puts=1)
     promoted = 10_000 + step_s
     assert member.at(promoted + 5) == copied + 5
@@ -354,8 +354,8 @@ def test_a_member_that_missed_a_copy_and_a_promotion_forgets_the_former_times(
 ) -> None:
     member.live(10, puts=1)
     member.start()
-    member.machine.standby = StandbyState(number=70, promoted_at=8)
-    member.machine.kv.revision = 8
+    member.state.standby = StandbyState(number=70, promoted_at=8)
+    member.state.kv.revision = 8
     member.live(10, puts=1)
     with pytest.raises(ArchiveError, match="since when m1 notes times"):
         member.at(5)
@@ -364,9 +364,9 @@ def test_a_member_that_missed_a_copy_and_a_promotion_forgets_the_former_times(
 
 def test_a_retired_cluster_that_takes_writes_again_keeps_its_times(member: Member) -> None:
     member.live(10, puts=1)
-    member.machine.standby = StandbyState(Phase.RETIRED, number=70)
+    member.state.standby = StandbyState(Phase.RETIRED, number=70)
     member.live(1)
-    member.machine.standby = StandbyState(number=70, promoted_at=11)
+    member.state.standby = StandbyState(number=70, promoted_at=11)
     member.live(10, puts=1)
     assert member.at(5) == 6
 
@@ -480,7 +480,7 @@ def test_a_clock_after_2106_leaves_earlier_times_known(member: Member) -> None:
 
 def test_revisions_that_are_made_again_do_not_keep_their_former_times(member: Member) -> None:
     member.live(20, puts=1)
-    member.machine.kv.revision = 5
+    member.state.kv.revision = 5
     member.start()
     member.live(30, puts=1)
     assert member.at(25) == 10

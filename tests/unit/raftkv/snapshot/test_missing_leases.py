@@ -39,7 +39,7 @@ def restore(folder: Path, rows: list[tuple[bytes, bytes]]) -> Machine:
 
 def test_such_keys_stay_on_a_lease_that_nobody_can_grant_again(tmp_path: Path) -> None:
     machine = restore(tmp_path, [put(2, b"a", -5), put(3, b"b", -5), put(4, b"c", KNOWN)])
-    found = {i: (one.granted_s, list(one.keys)) for i, one in machine.lessor.leases.items()}
+    found = {i: (one.granted_s, list(one.keys)) for i, one in machine.state.lessor.leases.items()}
     assert found == {-5: (TTL_MAX_S, [b"a", b"b"]), KNOWN: (30, [b"c"])}
     assert machine.apply(Index(1), Term(1), [encode_grant(-5, 10)], True) == [LEASE_EXISTS]
 
@@ -48,7 +48,7 @@ def test_leases_that_only_history_names_stay_ended(tmp_path: Path) -> None:
     deletion = form.encode_revision(3) + b"t", b"\x0a\x01a"
     rows = [put(2, b"a", 1), deletion, put(4, b"b", 2), put(5, b"b", 0)]
     machine = restore(tmp_path, [*rows, put(6, b"c", 3), put(7, b"c", KNOWN)])
-    assert list(machine.lessor.leases) == [KNOWN]
+    assert list(machine.state.lessor.leases) == [KNOWN]
 
 
 def test_a_row_whose_lease_is_cut_short_is_refused(tmp_path: Path) -> None:

@@ -38,7 +38,7 @@ def restore(path: Path, target: Path, bump: int = 0) -> KeyValueStore:
     environment = Environment(target)
     import_file(path, environment, bump_revision=bump)
     environment.commit()
-    return load_machine(StoreView(environment.view()))[0].kv
+    return load_machine(StoreView(environment.view()))[0].state.kv
 
 
 def test_a_store_that_etcdutl_raised_has_its_keys_revision_and_hash(tmp_path: Path) -> None:

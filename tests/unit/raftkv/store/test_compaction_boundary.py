@@ -68,8 +68,7 @@ IDS = ["compacted", "still forgetting", "loaded"]
 def watch(store: KeyValueStore, first: int) -> list[Event] | int:
     """The events from a revision on, or the compacted revision that the watch was ended with."""
     member, stream = OneMember(), Stream()
-    member.machine.kv = store
-    member.machine.hub._row_of = store.rows.get
+    member.machine.state.kv = store
     watching = WatchStream(member.api.watch, stream, Caller())  # type: ignore[arg-type]
     create = m.WatchCreateRequest(b"\0", b"\0", first, prev_kv=True)
     watching.receive(encode(m.WatchRequest(create_request=create)))

@@ -29,7 +29,7 @@ class Reading:
     """One range under way, and what it is to show."""
 
     def __init__(self, member: StoredMember, chance: random.Random) -> None:
-        kv = member.machine.kv
+        kv = member.machine.state.kv
         request = chance.choice(REQUESTS)
         self.walk: RangeWalk = walk(kv, request)
         rows = kv.rows.get_many(kv.row_ids(request.key, request.range_end, 0))
@@ -63,28 +63,30 @@ def test_a_range_under_way_survives_what_the_store_does(
     readings: list[Reading] = []
     was_moved_under_readings = False
     for number in range(1, 120):
-        revision = member.machine.kv.revision
+        revision = member.machine.state.kv.revision
         key = b"k%d" % chance.randrange(12)
         command = bytes((CommandKind.PUT,)) + encode(m.PutRequest(key, chance.randbytes(3)))
         if chance.random() < 0.2:
             command = bytes((CommandKind.DELETE_RANGE,)) + encode(m.DeleteRangeRequest(key))
-        elif chance.random() < 0.1 and member.machine.kv.compact_revision < revision:
+        elif chance.random() < 0.1 and member.machine.state.kv.compact_revision < revision:
             command = encode_compact(revision)
         member.apply((Index(number), Term(1), [command]))
-        former = member.machine.kv.index
+        former = member.machine.state.kv.index
         if chance.random() < 0.5:
             member.run(chance.choice((0.05, 1)), batches_left=chance.randrange(2))
-        was_moved_under_readings |= bool(readings) and former is not member.machine.kv.index
+        was_moved_under_readings |= bool(readings) and former is not member.machine.state.kv.index
         if len(readings) < 3:
             readings.append(Reading(member, chance))
         readings = [reading for reading in readings if not reading.step()]
     while readings:
         readings = [reading for reading in readings if not reading.step()]
     assert was_moved_under_readings
-    assert isinstance(member.machine.kv.index, LmdbIndex)
+    assert isinstance(member.machine.state.kv.index, LmdbIndex)
     member.run(5)
     member.run(5)
-    assert not member.machine.kv.compactor.has_garbage, "nobody holds an old revision any more"
+    assert not member.machine.state.kv.compactor.has_garbage, (
+        "nobody holds an old revision any more"
+    )
     member.close()
 
 
@@ -96,12 +98,12 @@ def test_statistics_go_on_when_the_index_moves_into_the_files(
     member = StoredMember(tmp_path)
     puts = [bytes((CommandKind.PUT,)) + encode(m.PutRequest(b"%d" % i, b"v")) for i in range(9)]
     member.apply((Index(1), Term(1), puts))
-    count = UsageCount(member.machine.kv, {}, UsageRequest())
+    count = UsageCount(member.machine.state.kv, {}, UsageRequest())
     assert not count.step()
     for number in range(2, 6):
         member.apply((Index(number), Term(1), [puts[0]]))
         member.run(1)
-    assert isinstance(member.machine.kv.index, LmdbIndex)
+    assert isinstance(member.machine.state.kv.index, LmdbIndex)
     while not count.step():
         pass
     assert sum(group.keys for group in count.groups.values()) == 9

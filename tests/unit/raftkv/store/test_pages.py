@@ -46,11 +46,11 @@ class Modelled:
         self.member = StoredMember(directory)
         self.log: list[tuple[Index, Term, list[bytes]]] = []
         self.states: list[dict[bytes, m.KeyValue]] = [{}, {}]
-        self.member.machine.lessor.grant(LEASE, 600)
+        self.member.machine.state.lessor.grant(LEASE, 600)
 
     @property
     def store(self) -> KeyValueStore:
-        return self.member.machine.kv
+        return self.member.machine.state.kv
 
     def apply(self, command: bytes) -> None:
         self.log.append((Index(len(self.log) + 1), Term(1), [command]))

@@ -20,6 +20,7 @@ from raftkv.replica.codecs.commands import (
     encode_v2,
 )
 from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.v2.errors import V2Error
 from raftkv.store.v2.tree import EventV2, TreeV2
@@ -40,7 +41,7 @@ from tests.kit.ways_back import WaysBack
 
 
 def machine() -> Machine:
-    return Machine(KeyValueStore(DictRows()), TreeV2())
+    return Machine(ReplicatedState(KeyValueStore(DictRows()), TreeV2()))
 
 
 def put(target: Machine, key: bytes, value: bytes = b"v") -> None:
@@ -63,7 +64,7 @@ def set_v2(target: Machine, path: str, value: str = "v", **more: object) -> None
 def events(target: Machine) -> list[tuple[int, int, list[tuple[int, bytes]]]]:
     """(watch id, revision, [(type, key)]) of what is owed."""
     out = []
-    for delivery in target.hub.take_deliveries():
+    for delivery in target.local.hub.take_deliveries():
         response = decode(WatchResponse, b"".join(delivery.events))
         seen = [(e.type, e.kv.key if e.kv else b"") for e in response.events]
         ids = [watch_id for _, watch_ids in delivery.receivers for watch_id in watch_ids]
@@ -74,7 +75,7 @@ def events(target: Machine) -> list[tuple[int, int, list[tuple[int, bytes]]]]:
 def test_key_range_and_open_end() -> None:
     target = machine()
     for watch_id, key, end in ((1, b"a", b""), (2, b"a", b"c"), (3, b"b", b"\0")):
-        target.hub.add(Watcher("s", watch_id, key, end, 2))
+        target.local.hub.add(Watcher("s", watch_id, key, end, 2))
     put(target, b"a")
     assert events(target) == [(1, 2, [(0, b"a")]), (2, 2, [(0, b"a")])]
     put(target, b"b")
@@ -85,12 +86,12 @@ def test_key_range_and_open_end() -> None:
 def test_watchers_who_want_the_same_are_one_audience() -> None:
     target = machine()
     for watch_id in (1, 2):
-        target.hub.add(Watcher("s", watch_id, b"a", b"c", 2))
+        target.local.hub.add(Watcher("s", watch_id, b"a", b"c", 2))
     put(target, b"a")
-    target.hub.add(Watcher("s", 3, b"a", b"c", 3))
-    target.hub.add(Watcher("other", 1, b"a", b"c", 3))
+    target.local.hub.add(Watcher("s", 3, b"a", b"c", 3))
+    target.local.hub.add(Watcher("other", 1, b"a", b"c", 3))
     put(target, b"b")
-    assert [(d.receivers, len(d.events)) for d in target.hub.take_deliveries()] == [
+    assert [(d.receivers, len(d.events)) for d in target.local.hub.take_deliveries()] == [
         ([("s", [1, 2])], 1),
         ([("s", [1, 2, 3]), ("other", [1])], 1),
     ]
@@ -100,7 +101,7 @@ def test_changes_of_one_revision_come_together() -> None:
     target = machine()
     put(target, b"a")
     put(target, b"b")
-    target.hub.add(Watcher("s", 1, b"a", b"z", 4))
+    target.local.hub.add(Watcher("s", 1, b"a", b"z", 4))
     delete(target, b"a", b"z")
     assert events(target) == [(1, 4, [(1, b"a"), (1, b"b")])]
 
@@ -108,10 +109,10 @@ def test_changes_of_one_revision_come_together() -> None:
 def test_filters_and_previous_values() -> None:
     target = machine()
     put(target, b"a", b"old")
-    target.hub.add(Watcher("s", 1, b"a", b"", 3, wants_previous=True, no_delete=True))
+    target.local.hub.add(Watcher("s", 1, b"a", b"", 3, wants_previous=True, no_delete=True))
     put(target, b"a", b"new")
     delete(target, b"a")
-    (delivery,) = target.hub.take_deliveries()
+    (delivery,) = target.local.hub.take_deliveries()
     (event,) = decode(WatchResponse, b"".join(delivery.events)).events
     assert event.prev_kv is not None
     assert event.prev_kv.value == b"old"
@@ -119,7 +120,7 @@ def test_filters_and_previous_values() -> None:
 
 def test_a_future_watch_waits_for_its_revision() -> None:
     target = machine()
-    target.hub.add(Watcher("s", 1, b"a", b"", 4))
+    target.local.hub.add(Watcher("s", 1, b"a", b"", 4))
     for _ in range(4):
         put(target, b"a")
     assert events(target) == [(1, 5, [(0, b"a"), (0, b"a")])]
@@ -128,30 +129,32 @@ def test_a_future_watch_waits_for_its_revision() -> None:
 def test_a_removed_watcher_hears_nothing() -> None:
     target = machine()
     watcher = Watcher("s", 1, b"a", b"", 2)
-    target.hub.add(watcher)
-    target.hub.remove(watcher)
-    target.hub.remove(watcher)
+    target.local.hub.add(watcher)
+    target.local.hub.remove(watcher)
+    target.local.hub.remove(watcher)
     put(target, b"a")
     assert events(target) == []
-    assert not target.hub.watchers_count
+    assert not target.local.hub.watchers_count
 
 
 def list_told(target: Machine) -> list[tuple[object, EventV2]]:
-    found = [(w.call, event) for w, event in target.history_v2.deliveries if event is not None]
-    assert len(found) == len(target.history_v2.deliveries)
+    found = [
+        (w.call, event) for w, event in target.local.history_v2.deliveries if event is not None
+    ]
+    assert len(found) == len(target.local.history_v2.deliveries)
     return found
 
 
 def owed(target: Machine) -> list[tuple[object, str, str]]:
     out = [(call, event.action, event.node.key) for call, event in list_told(target)]
-    target.history_v2.deliveries = []
+    target.local.history_v2.deliveries = []
     return out
 
 
 def wait(
     target: Machine, call: str, path: str, *, recursive: bool = False, stream: bool = False
 ) -> None:
-    target.history_v2.add(EventWaiter(call, path, recursive, stream, 0))
+    target.local.history_v2.add(EventWaiter(call, path, recursive, stream, 0))
 
 
 def test_v2_waiters_by_path_and_below() -> None:
@@ -162,7 +165,7 @@ def test_v2_waiters_by_path_and_below() -> None:
     wait(target, "root", "/", recursive=True)
     set_v2(target, "/a/b")
     assert {call for call, _, _ in owed(target)} == {"exact", "recursive", "root"}
-    assert target.history_v2.waiters_count == 1
+    assert target.local.history_v2.waiters_count == 1
 
 
 def test_v2_hidden_keys_reach_only_those_who_name_them() -> None:
@@ -203,8 +206,8 @@ def test_v2_expiry_is_replicated_and_heard() -> None:
 def test_v2_a_waiter_for_a_later_index_is_told_of_the_first_event_from_there_on() -> None:
     target = machine()
     for stream in (False, True):
-        since = target.tree.index + 3
-        target.history_v2.add(EventWaiter(stream, "/a", False, stream, since))
+        since = target.state.tree.index + 3
+        target.local.history_v2.add(EventWaiter(stream, "/a", False, stream, since))
     for _ in range(4):
         set_v2(target, "/a")
     told = [(call, event.store_index) for call, event in list_told(target)]
@@ -213,10 +216,13 @@ def test_v2_a_waiter_for_a_later_index_is_told_of_the_first_event_from_there_on(
 
 def test_v2_a_new_tree_has_lost_nothing() -> None:
     target = machine()
-    for index in range(1, target.tree.index + 1):
-        assert target.history_v2.find("/a", index, target.tree.index, recursive=False) is None
+    for index in range(1, target.state.tree.index + 1):
+        assert (
+            target.local.history_v2.find("/a", index, target.state.tree.index, recursive=False)
+            is None
+        )
     set_v2(target, "/a")
-    history, index = target.history_v2, target.tree.index
+    history, index = target.local.history_v2, target.state.tree.index
     found = history.find("/a", 1, index, recursive=False)
     assert found is not None
     assert found.store_index == index
@@ -229,7 +235,7 @@ def test_v2_history_answers_what_was_missed_and_says_when_it_cannot() -> None:
     target = machine()
     for i in range(EVENTS_MAX + 10):
         set_v2(target, f"/k{i % 7}")
-    history, index = target.history_v2, target.tree.index
+    history, index = target.local.history_v2, target.state.tree.index
     found = history.find("/k3", index - 20, index, recursive=False)
     assert found is not None
     assert found.node.key == "/k3"
@@ -248,7 +254,7 @@ def test_v2_commands_there_and_back() -> None:
 
 def save(target: Machine, ring: dict[int, bytes]) -> int:
     """Write what is new to a ring; how many rows that were."""
-    rows = encode_rows(target.history_v2.take_unsaved())
+    rows = encode_rows(target.local.history_v2.take_unsaved())
     ring.update(rows)
     return len(rows)
 
@@ -279,10 +285,10 @@ def test_v2_events_go_on_over_a_restart() -> None:
     assert save(target, ring) == 0
     set_v2(target, "/b")
     assert save(target, ring) == 1
-    index = target.tree.index
+    index = target.state.tree.index
     again = load(ring, index)
     for since in range(index - 3, index + 1):
-        expected = target.history_v2.find("/", since, index, recursive=True)
+        expected = target.local.history_v2.find("/", since, index, recursive=True)
         assert again.find("/", since, index, recursive=True) == expected
         assert expected is not None
 
@@ -300,7 +306,7 @@ def test_v2_events_are_saved_whatever_they_say() -> None:
     for path in ("/dir/key", "/dir"):
         delete_v2 = CommandV2(MethodV2.DELETE, path, recursive=True)
         target.apply(Index(1), Term(1), [encode_v2(delete_v2)], True)
-    events = target.history_v2.take_unsaved()
+    events = target.local.history_v2.take_unsaved()
     assert any(event.deleted_paths for event in events)
     assert [event for _, row in encode_rows(events) for event in decode_row(row)] == events
 
@@ -315,9 +321,9 @@ def test_v2_events_before_a_gap_are_left(missing: int, kept: int) -> None:
     (events,) = (decode_row(row) for row in ring.values())
     del events[missing]
     again = HistoryV2()
-    again.load(events, target.tree.index)
+    again.load(events, target.state.tree.index)
     assert len(again._events) == kept
-    index = target.tree.index
+    index = target.state.tree.index
     with pytest.raises(V2Error, match="cleared"):
         again.find("/a", index - kept, index, recursive=False)
 
@@ -331,8 +337,8 @@ def test_v2_events_that_are_still_held_are_saved_whenever_that_is_done(step: int
             save(target, ring)
     save(target, ring)
     assert len(ring) <= ROWS_MAX
-    again = load(ring, target.tree.index)
-    assert list(again._events) == list(target.history_v2._events)
+    again = load(ring, target.state.tree.index)
+    assert list(again._events) == list(target.local.history_v2._events)
 
 
 def test_v2_waiters_go_on_over_an_installed_snapshot() -> None:
@@ -342,17 +348,17 @@ def test_v2_waiters_go_on_over_an_installed_snapshot() -> None:
     always = EventWaiter("always", "/", recursive=True, stream=True, since_index=0)
     elsewhere = EventWaiter("elsewhere", "/b", recursive=False, stream=False, since_index=0)
     for waiter in (once, always, elsewhere):
-        behind.history_v2.add(waiter)
+        behind.local.history_v2.add(waiter)
     for value in "123":
         set_v2(ahead, "/a", value)
     behind.replace(ahead)
     told = [(call, event.node.value) for call, event in list_told(behind)]
     assert told == [("once", "2"), ("always", "2"), ("always", "3")]
     set_v2(behind, "/b")
-    assert behind.history_v2.deliveries[-2][0] is elsewhere or (
-        behind.history_v2.deliveries[-1][0] is elsewhere
+    assert behind.local.history_v2.deliveries[-2][0] is elsewhere or (
+        behind.local.history_v2.deliveries[-1][0] is elsewhere
     )
-    assert behind.history_v2.waiters_count == 1
+    assert behind.local.history_v2.waiters_count == 1
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -362,17 +368,19 @@ def test_v2_waiters_miss_nothing_over_a_snapshot_unless_they_are_broken_off(seed
     for _ in range(chance.choice((0, 3))):
         for target in (behind, ahead):
             set_v2(target, "/a")
-    first = behind.tree.index + 1
+    first = behind.state.tree.index + 1
     calls = list(product(("/a", "/b", "/quiet"), (False, True), (0, first, first + 1, first + 5)))
     for target, call in product((behind, ahead), calls):
-        target.history_v2.add(EventWaiter(call, call[0], False, call[1], call[2]))
+        target.local.history_v2.add(EventWaiter(call, call[0], False, call[1], call[2]))
     lost_count = (-1, 0, 1, 2, 5, 6)[seed % 6]
     for _ in range(EVENTS_MAX + lost_count):
         set_v2(ahead, chance.choice(("/a", "/b")))
     expected = list_told(ahead)
     behind.replace(ahead)
     for call in calls:
-        told = [event for waiter, event in behind.history_v2.deliveries if waiter.call == call]
+        told = [
+            event for waiter, event in behind.local.history_v2.deliveries if waiter.call == call
+        ]
         if max(call[2], first) < first + lost_count:
             assert told == [None]
         else:
@@ -388,9 +396,9 @@ def test_v2_events_with_large_values_come_back_in_small_rows(tmp_path: Path) -> 
         set_v2(target, "/a", f"{number}" + "v" * 700_000)
         if number == 70:
             ways.flush()
-    expected = list(target.history_v2._events)
+    expected = list(target.local.history_v2._events)
     for way, again in ways.go():
-        assert way == "snapshot" or list(again.history_v2._events) == expected
+        assert way == "snapshot" or list(again.local.history_v2._events) == expected
     assert ways.find_largest(Table.META) < 16 << 20
     for _ in range(EVENTS_MAX + 50):
         set_v2(target, "/a", "small")
@@ -409,8 +417,8 @@ def test_a_watch_of_quiet_keys_catches_up_in_one_step(key: bytes, end: bytes) ->
             put(target, b"busy")
     delete(target, b"q/1")
     cohort = Cohort(Watcher("s", 1, key, end, 3).interest, 3)
-    assert cohort.read_slice(target.kv, target.hub)
-    assert (cohort.is_read, cohort.next_revision) == (True, target.kv.revision + 1)
+    assert cohort.read_slice(target.state.kv, target.local.hub)
+    assert (cohort.is_read, cohort.next_revision) == (True, target.state.kv.revision + 1)
     found = decode(WatchResponse, b"".join(cohort.events)).events
     assert [(one.type, one.kv.version) for one in found if one.kv] == [(0, 2), (0, 3), (1, 0)]
 
@@ -424,10 +432,10 @@ def test_watches_of_later_revisions_cost_the_writes_before_nothing() -> None:
             super()._place(revision)
 
     target = machine()
-    target.hub = Hub(target.kv.rows.get)
-    target.hub.add(Watcher("s", 1, b"a", b"", 9))
+    target.local.hub = Hub(target.state.kv.rows.get)
+    target.local.hub.add(Watcher("s", 1, b"a", b"", 9))
     put(target, b"a")
-    target.hub.add(Watcher("s", 2, b"a", b"", 6))
+    target.local.hub.add(Watcher("s", 2, b"a", b"", 6))
     for _ in range(7):
         put(target, b"a")
     assert looked_at == [2, 6, 9]

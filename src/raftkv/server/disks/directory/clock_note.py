@@ -49,7 +49,7 @@ class ClockNote:
     def resume(self, opened: Opened) -> SteadyClock:
         """The clock to start with. Where no TTL is running, it is right at once."""
         logged_ms = find_known_ms(opened.boot)
-        has_ttls = logged_ms or opened.machine.tree.next_expiry_ms
+        has_ttls = logged_ms or opened.machine.state.tree.next_expiry_ms
         return SteadyClock(
             known_ms=max(opened.machine.known_ms, logged_ms),
             lag=self.noted if has_ttls else NO_LAG,

@@ -47,6 +47,7 @@ from raftkv.replica.effects import Persist
 from raftkv.replica.inputs import Boot
 from raftkv.replica.members.membership import bootstrap_entries, bootstrap_hard_state
 from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby_row import decode_standby_row
 from raftkv.server.disks.checks.clean_stop import take_clean_stop
 from raftkv.server.disks.checks.start_check import begin_checks, check_store, end_checks
@@ -584,7 +585,7 @@ def load_machine(
         standby = decode_standby_row(meta.get(Table.META, schema.META_STANDBY) or b"")
     except ValueError as error:
         raise BackendError(str(error)) from None
-    machine = Machine(
+    state = ReplicatedState(
         kv,
         tree,
         AuthState.load(meta.scan(Table.AUTH)),
@@ -593,9 +594,10 @@ def load_machine(
         V2Auth.load(meta.scan(Table.AUTH)),
         standby,
     )
+    machine = Machine(state)
     events = meta.scan(Table.META, schema.META_V2_EVENTS, schema.META_V2_EVENTS + b"\xff" * 5)
     found = (event for _, row in events for event in decode_row(row))
-    machine.history_v2.load(found, tree.index)
+    machine.local.history_v2.load(found, tree.index)
     applied = meta.number(schema.META_APPLIED_INDEX)
     # A directory of a version that kept no chain begins one here.
     chain = meta.get(Table.META, schema.META_CHAIN) or bytes(8) + schema.encode_number(applied)

@@ -153,22 +153,22 @@ class Flushing:
         machine = self._machine
         if self._former is not None and self._former.free(limits.KEYS_FREED):
             self._former = None
-        is_clean = not (self._garbage or machine.kv.compactor.has_garbage)
+        is_clean = not (self._garbage or machine.state.kv.compactor.has_garbage)
         written = self._note_written(has_garbage=not is_clean)
-        holds_more = machine.kv.evict_flushed(RELEASED_PER_WRITTEN * written)
+        holds_more = machine.state.kv.evict_flushed(RELEASED_PER_WRITTEN * written)
         now = self._loop.time()
         wait_s = COMMIT_V2_EVERY_S if self._has_only_v2 else COMMIT_EVERY_S
         commit = now >= self._last_commit_s + wait_s or bool(self._when_committed)
         is_busy = self._forget_pace.is_busy(now)  # always asked: it judges since it was last asked
         may_forget = self._files.takes_rows and not holds_more
         deleted = self._forget(is_busy=is_busy) if may_forget else []
-        gone = 0 if self._garbage else machine.kv.compactor.pruned_revision
+        gone = 0 if self._garbage else machine.state.kv.compactor.pruned_revision
         while self._when_forgotten and (is_clean or self._when_forgotten[0][0] <= gone):
             self._when_committed.append(self._when_forgotten.popleft()[1])
             commit = True
         if (
-            machine.unflushed_revisions >= limits.FLUSH_ROWS
-            or (commit and machine.has_unflushed)
+            len(machine.unflushed.rows) >= limits.FLUSH_ROWS
+            or (commit and (machine.state.tree.writes or machine.unflushed.has_more_than_v2_nodes))
             or deleted
             or (commit and self._replica.applied_index > self._committed_index)
             or (commit and (self._is_open or self._files.thread.is_indexing))
@@ -183,12 +183,13 @@ class Flushing:
 
     @property
     def _has_only_v2(self) -> bool:
-        return not self._is_open and self._machine.has_only_v2_unflushed
+        has_more = self._is_open or self._machine.unflushed.has_more_than_v2_nodes
+        return bool(self._machine.state.tree.writes) and not has_more
 
     @property
     def has_forgotten_all(self) -> bool:
         """Whether the last commit has no rows left that are compacted."""
-        kv = self._machine.kv
+        kv = self._machine.state.kv
         is_deleting = self._has_deletions or any(one.has_deletions for one in self._commits)
         return kv.compactor.pruned_revision >= kv.compact_revision and not (
             self._garbage or is_deleting
@@ -204,7 +205,8 @@ class Flushing:
     def _note_written(self, *, has_garbage: bool) -> int:
         """Tell forgetting what was written since the last look; how many rows that were."""
         before, metrics = self._written_count, self._metrics
-        self._written_count = metrics.puts + metrics.deletes + self._machine.unflushed_count
+        unflushed = len(self._machine.unflushed.rows) + len(self._machine.state.tree.writes)
+        self._written_count = metrics.puts + metrics.deletes + unflushed
         written = max(self._written_count - before, 0)  # rows of v2 are counted until they go
         steps, self._flushed_bytes = divmod(self._flushed_bytes, store_limits.FORGET_STEP_BYTES)
         self._forgetting.note(written + steps, has_garbage=has_garbage)
@@ -214,8 +216,8 @@ class Flushing:
         """One slice of what compactions left to do: in the index, or else the row ids to be
         deleted now.
         """
-        kv = self._machine.kv
-        if self._machine.is_emptied:
+        kv = self._machine.state.kv
+        if self._machine.unflushed.is_anew:
             return []  # what could be deleted is deleted with the rest
         steps, due = self._forgetting.take(self._files.thread.backlog, is_busy=is_busy)
         is_enough = not kv.compactor.is_pruning or len(self._garbage) >= limits.GARBAGE_ROWS_MAX
@@ -229,7 +231,7 @@ class Flushing:
         if not self._files.takes_rows:
             return
         machine, metrics = self._machine, self._metrics
-        unflushed = machine.take_unflushed(with_v2=commit)
+        unflushed = machine.unflushed.take(with_v2=commit)
         if unflushed.is_anew:
             self._uncommitted_rows, self._garbage, deleted = [], GarbageRows(), ()
             self._forgotten = 0
@@ -254,14 +256,14 @@ class Flushing:
             applied = self._replica.applied_index
             state = self._replica.encode_state()
             others += meta_rows(applied, self._replica.applied_term, state, machine)
-            batch.events = machine.history_v2.take_unsaved()
+            batch.events = machine.local.history_v2.take_unsaved()
             if not self._garbage:
-                self._forgotten = machine.kv.compactor.pruned_revision
-            batch.indexed = (applied, machine.kv.index.live_count, self._forgotten)
+                self._forgotten = machine.state.kv.compactor.pruned_revision
+            batch.indexed = (applied, machine.state.kv.index.live_count, self._forgotten)
             self._committed_index = applied
             self._commits.append(
                 _Commit(
-                    machine.kv,
+                    machine.state.kv,
                     self._uncommitted_rows,
                     applied,
                     self._when_committed,
@@ -287,7 +289,7 @@ class Flushing:
 
     def _judge_size(self, ended: _Commit) -> None:
         """Once there are too many rows for an index in memory, have one in the files and use that."""
-        kv, view, thread = self._machine.kv, self._files.view, self._files.thread
+        kv, view, thread = self._machine.state.kv, self._files.view, self._files.thread
         if not isinstance(kv.index, MemoryIndex) or ended.kv is not kv:
             return
         if ended.batch.is_indexed:
@@ -305,7 +307,7 @@ class Flushing:
 
     def when_forgotten(self, done: Callable[[], None]) -> None:
         """Call this once everything that may be forgotten now is gone, durably."""
-        self._when_forgotten.append((self._machine.kv.compact_revision, done))
+        self._when_forgotten.append((self._machine.state.kv.compact_revision, done))
         self._look_soon()
 
     # --- other files ------------------------------------------------------------------------
@@ -324,8 +326,8 @@ class Flushing:
         """Give free pages back to the disk while clients are served."""
 
         def ended(error: ApiError | None) -> None:
-            if error is None and not self._machine.is_emptied:
-                self._machine.kv.rows.view = self._files.view
+            if error is None and not self._machine.unflushed.is_anew:
+                self._machine.state.kv.rows.view = self._files.view
             done(error)
 
         is_busy = self._forget_pace.is_busy(self._loop.time())

@@ -531,8 +531,8 @@ class FlushThread(_Worker):
 def meta_rows(applied: int, term: int, state: bytes, machine: Machine) -> list[RowWrite]:
     """The ``meta`` rows that belong to one applied index."""
     number = schema.encode_number
-    kv = machine.kv
-    standby = encode_standby_row(machine.standby)
+    kv = machine.state.kv
+    standby = encode_standby_row(machine.state.standby)
     return [
         *([(Table.META, schema.META_STANDBY, standby)] if standby else ()),
         (Table.META, schema.META_APPLIED_INDEX, number(applied)),
@@ -540,7 +540,7 @@ def meta_rows(applied: int, term: int, state: bytes, machine: Machine) -> list[R
         (Table.META, schema.META_REPLICA_STATE, state),
         (Table.META, schema.META_REVISION, number(kv.revision)),
         (Table.META, schema.META_COMPACT_REVISION, number(kv.compact_revision)),
-        (Table.META, schema.META_V2_INDEX, number(machine.tree.index)),
+        (Table.META, schema.META_V2_INDEX, number(machine.state.tree.index)),
         (Table.META, schema.META_CHAIN, number(machine.chain) + number(machine.chain_origin)),
     ]
 

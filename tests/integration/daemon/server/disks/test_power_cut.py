@@ -146,7 +146,7 @@ def recover(directory: Path, ports: list[int]) -> dict[bytes, bytes]:
                 break
         else:
             raise AssertionError("a single member does not lead")
-        kv = opened.machine.kv
+        kv = opened.machine.state.kv
         rows = (kv.rows.get(row_id) for row_id in kv.row_ids(b"\0", b"\0", 0))
         return dict(map(read_row, rows))
     finally:

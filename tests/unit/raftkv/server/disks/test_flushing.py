@@ -38,7 +38,7 @@ def test_an_index_that_a_full_disk_did_not_take_is_not_used(
         member.apply((Index(number), Term(1), [put(b"k%d" % number)]))
         member.thread.is_disk_full = number == full_at
         member.run(1)
-        assert len(member.machine.kv.row_ids(b"k", b"l", 0)) == number
+        assert len(member.machine.state.kv.row_ids(b"k", b"l", 0)) == number
     member.close()
 
 
@@ -62,8 +62,8 @@ def test_a_copy_takes_over_nothing_of_an_index_that_could_not_be_deleted(
         member.run(1)
     release()
     member.run(1)
-    assert isinstance(member.machine.kv.index, LmdbIndex)
-    assert len(member.machine.kv.row_ids(b"\0", b"\0", 0)) == 9
+    assert isinstance(member.machine.state.kv.index, LmdbIndex)
+    assert len(member.machine.state.kv.row_ids(b"\0", b"\0", 0)) == 9
     member.close()
 
 
@@ -80,7 +80,7 @@ def test_nothing_is_committed_after_a_flush_that_failed(
     member.run(5)
     member.close()
     machine, applied = load_files(tmp_path / "store")
-    assert (applied, machine.kv.revision) == (0, 1), "the log has what is missing"
+    assert (applied, machine.state.kv.revision) == (0, 1), "the log has what is missing"
 
 
 def test_who_waits_for_a_compaction_does_not_wait_for_later_ones(tmp_path: Path) -> None:
@@ -89,7 +89,7 @@ def test_who_waits_for_a_compaction_does_not_wait_for_later_ones(tmp_path: Path)
     member.run(1)
     ended: list[bool] = []
     for number in range(2, 200):  # each comes before all keys were looked at for the former
-        revision = member.machine.kv.revision + 1
+        revision = member.machine.state.kv.revision + 1
         member.apply((Index(number), Term(1), [put(b"k"), encode_compact(revision)]))
         if number == 40:  # by now it is known that the store is written all the time
             member.flushing.when_forgotten(lambda: ended.append(True))
@@ -125,13 +125,13 @@ def test_memory_and_files_do_not_grow_under_steady_writes(
     member.apply((Index(1), Term(1), [put(b"first")] * 5))
     member.run(1)
     member.restart([])
-    assert isinstance(member.machine.kv.index, LmdbIndex) == (rows_in_memory == 3)
+    assert isinstance(member.machine.state.kv.index, LmdbIndex) == (rows_in_memory == 3)
     commands = [put(b"%d" % number, bytes(value_bytes)) for number in range(rows)]
     for turn in range(2, 600):
-        compaction = [] if turn % 30 else [encode_compact(member.machine.kv.revision)]
+        compaction = [] if turn % 30 else [encode_compact(member.machine.state.kv.revision)]
         member.apply((Index(turn), Term(1), commands + compaction))
         member.run(FLUSH_EVERY_S, batches_left=batches_left)
-    held = len(member.machine.kv.rows.overlay), member.files.view.view.count(Table.ROWS)
+    held = len(member.machine.state.kv.rows.overlay), member.files.view.view.count(Table.ROWS)
     member.close()
     assert held[0] <= 100 * rows, "in memory"
     assert held[1] <= 200 * rows, "in the files"
@@ -152,16 +152,16 @@ def test_a_store_that_grows_large_keeps_what_the_disk_has_yet_to_hear(
     member.run(1)
     apply(put(b"k0"))
     member.run(1)  # the rows are in the index now: the next commit says so
-    assert not isinstance(member.machine.kv.index, LmdbIndex)
+    assert not isinstance(member.machine.state.kv.index, LmdbIndex)
     apply(put(b"k0"))
     member.flushing.flush(commit=True)
     delete = bytes((CommandKind.DELETE_RANGE,)) + encode(m.DeleteRangeRequest(b"k1"))
     apply(delete, put(b"k0"))
-    apply(encode_compact(member.machine.kv.revision))
+    apply(encode_compact(member.machine.state.kv.revision))
     member.loop.advance(0.1)
     member.write(batches_left=len(member.thread._queue) - 1)
-    assert isinstance(member.machine.kv.index, LmdbIndex)
-    assert member.machine.kv.latest(b"k1") is None
+    assert isinstance(member.machine.state.kv.index, LmdbIndex)
+    assert member.machine.state.kv.latest(b"k1") is None
     member.close()
 
 
@@ -182,7 +182,7 @@ def test_the_index_is_complete_soon_though_the_flush_thread_is_never_idle(
         if turn == killed_at:
             member.restart(log)
             assert member.thread.is_indexing, "the start did not wait for it"
-    kv = member.machine.kv
+    kv = member.machine.state.kv
     assert isinstance(kv.index, LmdbIndex)
     assert kv.index.live_count == len(kv.row_ids(b"\0", b"\0", 0)) == 4401
     member.close()

@@ -41,7 +41,7 @@ def put(key: bytes, value: bytes, lease: int = 0) -> bytes:
 
 
 def compact(member: StoredMember) -> None:
-    apply(member, encode_compact(member.machine.kv.revision))
+    apply(member, encode_compact(member.machine.state.kv.revision))
     for _ in range(3):
         member.run(1)
 

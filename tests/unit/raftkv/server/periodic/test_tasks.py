@@ -43,12 +43,12 @@ def test_compactor_ignores_revisions_of_a_discarded_history(
     state = StandbyState()
     host: Any = SimpleNamespace(
         config=check(flags.read(["--auto-compaction-retention=10m"], {})),
-        machine=SimpleNamespace(kv=kv, standby=state),
+        state=SimpleNamespace(kv=kv, standby=state),
         member_id=1,
         leader_id=1,
         propose=propose,
     )
-    compactor = Compactor(host.config, host, host.machine)
+    compactor = Compactor(host.config, host, host.state)
 
     def look(minute: int, phase: Phase, revision: int) -> None:
         monkeypatch.setattr("time.monotonic_ns", lambda: minute * 60 * 10**9)
@@ -94,7 +94,7 @@ def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch
 def make_leader(tree: TreeV2) -> Any:
     """One whose clock shows two seconds; what it reads, proposes and puts off is kept in lists."""
     host = SimpleNamespace(
-        machine=SimpleNamespace(tree=tree),
+        state=SimpleNamespace(tree=tree),
         member_id=1,
         leader_id=1,
         term=5,
@@ -106,8 +106,8 @@ def make_leader(tree: TreeV2) -> Any:
     host.read = host.reads.append
     host.propose = lambda command, waiter: host.proposed.append((command, waiter))
     host.call_later = lambda _, callback: host.later.append(callback)
-    barrier, auditor = ReadBarrier(host, host.machine), SimpleNamespace(log_expired=id)
-    host.expiry = V2Expiry(host, host.machine, barrier, auditor, host, lambda: host.now_ms)
+    barrier, auditor = ReadBarrier(host, host.state), SimpleNamespace(log_expired=id)
+    host.expiry = V2Expiry(host, host.state, barrier, auditor, host, lambda: host.now_ms)
     return host
 
 

@@ -69,9 +69,9 @@ def test_closed_connections_are_forgotten_without_the_collector() -> None:
 
 def with_directories() -> Machine:
     machine = new_machine()
-    machine.tree.set("/a", "", 5, 0, is_dir=True)
-    machine.tree.set("/a/b/c", "value", 0, 0, is_dir=False)
-    machine.tree.set("/a/b/d", "value", 3, 0, is_dir=False)
+    machine.state.tree.set("/a", "", 5, 0, is_dir=True)
+    machine.state.tree.set("/a/b/c", "value", 0, 0, is_dir=False)
+    machine.state.tree.set("/a/b/d", "value", 3, 0, is_dir=False)
     return machine
 
 
@@ -82,8 +82,8 @@ def test_what_leaves_the_state_is_freed_without_the_collector(way: str) -> None:
     if way == "snapshot":
         machine.replace(with_directories())
     elif way == "delete":
-        machine.tree.delete("/a", 0, is_dir=True, recursive=True)
-    machine.tree.expire(9)
+        machine.state.tree.delete("/a", 0, is_dir=True, recursive=True)
+    machine.state.tree.expire(9)
     assert gc.collect() == 0
 
 

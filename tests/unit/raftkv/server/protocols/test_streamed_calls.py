@@ -35,7 +35,7 @@ def test_one_message_is_the_whole_request() -> None:
     client = ClientEnd(ClientPolicy(), speaks_http2=True)
     message = encode(ml.LeaderRequest(b"election"))
     call(client, OBSERVE, message, message, message)
-    hub = client.host.machine.hub
+    hub = client.host.machine.local.hub
     assert hub.watchers_count == 1
     client.abort()
     assert hub.watchers_count == 0
@@ -64,7 +64,7 @@ def test_calls_that_a_client_gives_up_count_as_handled(is_reset: bool) -> None:
 def test_a_flood_of_messages_is_taken_in_turns() -> None:
     client = ClientEnd(ClientPolicy(), speaks_http2=True)
     client.loop.run(1)
-    hub = client.host.machine.hub
+    hub = client.host.machine.local.hub
     create = encode(m.WatchRequest(m.WatchCreateRequest(b"k")))
     assert client.session is not None
     headers = request_headers(b"http", b"x", WATCH, ())
@@ -115,6 +115,6 @@ def test_a_watch_goes_on_when_its_client_has_said_all() -> None:
     client = ClientEnd(ClientPolicy(), speaks_http2=True)
     stream = call(client, WATCH, encode(m.WatchRequest(m.WatchCreateRequest(b"k"))), end=True)
     assert not stream.is_ended
-    assert client.host.machine.hub.watchers_count == 1
+    assert client.host.machine.local.hub.watchers_count == 1
     client.abort()
-    assert client.host.machine.hub.watchers_count == 0
+    assert client.host.machine.local.hub.watchers_count == 0

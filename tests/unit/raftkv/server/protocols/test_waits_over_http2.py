@@ -46,8 +46,8 @@ def ask(client: ClientEnd, method: bytes, path: bytes, body: bytes = b"") -> int
 
 def set_v2(client: ClientEnd, value: str) -> None:
     machine = client.host.machine
-    history = machine.history_v2
-    history.notify(machine.tree.set("/k", value, 0, 0, is_dir=False, refresh=False))
+    history = machine.local.history_v2
+    history.notify(machine.state.tree.set("/k", value, 0, 0, is_dir=False, refresh=False))
     owed: Any = history.deliveries
     history.deliveries = []
     for waiter, event in owed:
@@ -67,7 +67,7 @@ def test_a_watch_in_json_that_the_member_ends(client: ClientEnd) -> None:
     (watch,) = streams
     watch.leave(TIMEOUT)
     assert not streams
-    assert not client.host.machine.hub.watchers_count
+    assert not client.host.machine.local.hub.watchers_count
 
 
 def test_a_stream_of_version_2_that_is_not_read(client: ClientEnd) -> None:
@@ -75,7 +75,7 @@ def test_a_stream_of_version_2_that_is_not_read(client: ClientEnd) -> None:
     client.is_alive = False
     for _ in range(BEYOND_LIMIT):
         set_v2(client, "v" * VALUE_BYTES)
-    assert not client.host.machine.history_v2.waiters_count
+    assert not client.host.machine.local.history_v2.waiters_count
     assert not client.host.api.http.v2.keys.waits
 
 
@@ -87,7 +87,7 @@ def test_an_observer_that_does_not_read(client: ClientEnd) -> None:
         host.must("Put", m.PutRequest(b"e/1", bytes(VALUE_BYTES)), m.PutResponse)
         host.deliver()
     assert host.metrics.methods[path].failed == {Code.RESOURCE_EXHAUSTED: 1}
-    assert not host.machine.hub.watchers_count
+    assert not host.machine.local.hub.watchers_count
 
 
 def leave_while_entering(
@@ -118,8 +118,8 @@ def test_who_left_before_the_wait_began_has_no_place(
     client: ClientEnd, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
     leave_while_entering(client, monkeypatch, how)()
-    assert client.host.machine.kv.latest(b"l/2") is None
-    assert not client.host.machine.hub.watchers_count
+    assert client.host.machine.state.kv.latest(b"l/2") is None
+    assert not client.host.machine.local.hub.watchers_count
 
 
 def test_a_place_that_has_become_the_lock_is_not_given_up_late(
@@ -138,5 +138,5 @@ def test_a_place_that_has_become_the_lock_is_not_given_up_late(
     commit = leave_while_entering(client, monkeypatch, "gone")
     host.before_apply = win_before_the_next
     commit()
-    assert host.machine.kv.latest(b"l/1") is None
-    assert host.machine.kv.latest(b"l/2") is not None
+    assert host.machine.state.kv.latest(b"l/1") is None
+    assert host.machine.state.kv.latest(b"l/2") is not None

@@ -21,11 +21,11 @@ def test_calls_of_grpc() -> None:
     for _ in range(COUNT):
         client.session.request(headers, grpc.frame(encode(m.PutRequest(b"k", b"v"))), end=True)
     client.connection.data_received(client.session.take_output())
-    done = client.host.machine.kv.revision - 1
+    done = client.host.machine.state.kv.revision - 1
     assert 0 < done <= REQUESTS_PER_TURN
     assert not client.is_read
     client.loop.run(1)
-    assert client.host.machine.kv.revision - 1 == COUNT
+    assert client.host.machine.state.kv.revision - 1 == COUNT
     assert client.is_read
 
 
