@@ -180,7 +180,7 @@ class Member:
             _told={},
             _links={},
         )
-        Peers.incoming_opened(peers, MemberId(member_id), (), lambda: None)
+        Peers.incoming_opened(peers, MemberId(member_id), (), lambda: None, None)
 
     def stop(self) -> None:
         if self.recorder is not None:
