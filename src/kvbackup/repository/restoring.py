@@ -82,7 +82,8 @@ class Restorer:
                 raise BackupError(planning.describe_unchanged(newest, point.second, terms))
             if not point.snapshot_id:
                 self._demand_no_interlude(continued, one, point.second)
-                self._demand_no_undo(candidates, one, point.second)
+                if self._was_replaced(candidates, one, point.second):
+                    continue
             return one
         raise planning.refuse_point(terms)
 
@@ -107,20 +108,27 @@ class Restorer:
                     f"with {self._terms.snapshot.format(chosen.base.snapshot_id)}"
                 )
 
-    def _demand_no_undo(
+    def _was_replaced(
         self, candidates: Sequence[Restorable], chosen: Restorable, second: int
-    ) -> None:
-        """Refuse a time between the last write of one cluster and the next write of another."""
+    ) -> bool:
+        """Whether another cluster had taken over the writes before a time.
+
+        Raises:
+            BackupError: the time lies between this one's last write and the other's next.
+        """
         other = next((one for one in candidates if one.base.cluster != chosen.base.cluster), None)
-        if other and not self._reaches(chosen, second) and self._reaches(other, second):
-            ended, resumed = (
-                self._terms.snapshot.format(one.base.snapshot_id) for one in (chosen, other)
-            )
-            raise BackupError(
-                f"the repository cannot tell which cluster ran at {format_time(second)}. For the one that "
-                f"went on afterwards, name that time with {resumed}. For the one that was given up, name "
-                f"revision {chosen.last_revision} with {ended}"
-            )
+        if not other or self._reaches(chosen, second) or not self._reaches(other, second):
+            return False
+        if self._find_write_before(other, second - 1) > self._find_write_before(chosen, second):
+            return True
+        ended, resumed = (
+            self._terms.snapshot.format(one.base.snapshot_id) for one in (chosen, other)
+        )
+        raise BackupError(
+            f"the repository cannot tell which cluster ran at {format_time(second)}. For the one that "
+            f"went on afterwards, name that time with {resumed}. For the one that was given up, name "
+            f"revision {chosen.last_revision} with {ended}"
+        )
 
     def _reaches(self, found: Restorable, second: int) -> bool:
         return any(
@@ -163,7 +171,7 @@ class Restorer:
             times += (format_time(one.second) for one in earlier[-1:])
             low, high = (at + 1, high) if earlier else (low, at)
             at = (low + high) // 2
-        return max(times)
+        return max(times, default="")
 
     def _choose_for_revision(self, continued: Sequence[Restorable], point: Point) -> Restorable:
         try:

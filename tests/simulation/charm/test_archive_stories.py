@@ -47,6 +47,8 @@ from tests.kit.sweeps import SWEEP, list_seeds, long_after_first
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 
 SEEDS = 8 * SWEEP
+FAILED_ONCE = 15251768
+"""In a copied bucket, a former cluster's renamed snapshot hid the current cluster."""
 STEPS = 25
 KEPT = 3
 POINTS = 8
@@ -371,7 +373,7 @@ def _derive_keys_quickly(monkeypatch):
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
 
 
-@long_after_first("seed", list_seeds(SEEDS))
+@long_after_first("seed", sorted({*list_seeds(SEEDS), FAILED_ONCE}))
 def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path):
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
