@@ -1,14 +1,18 @@
 """A call ends alike over gRPC and JSON, with and without workers: by deadline, size and shutdown."""
 
 import json
+import math
+import time
 from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
 
 from kvclient import Client, ClientTLS, KvClientError, RequestError
+from raftkv.server.main import STOP_TIMEOUT_S
 from tests.kit.authority import Authority
 from tests.kit.servers import PATIENT_S, Cluster
+from tests.kit.sweeps import long_after_first
 from tests.kit.waiting import wait_for
 
 LIMIT_BYTES = 2 << 20
@@ -70,8 +74,9 @@ def test_a_shutdown_ends_watches_with_an_error(cluster, http):
     cluster.start_members()
 
 
+@long_after_first("limit_s", [math.inf, STOP_TIMEOUT_S])
 @pytest.mark.parametrize("workers", [0, 1])
-def test_a_shutdown_does_not_wait_for_an_idle_client_with_tls(tmp_path, workers):
+def test_a_shutdown_does_not_wait_for_an_idle_client_with_tls(tmp_path, workers, limit_s):
     authority = Authority(tmp_path, "servers")
     flags = [f"--workers={workers}"]
     with Cluster(
@@ -80,5 +85,7 @@ def test_a_shutdown_does_not_wait_for_an_idle_client_with_tls(tmp_path, workers)
         (member,) = cluster.members
         with Client([member.secure_url], tls=ClientTLS(str(authority.path))) as client:
             client.put("a", "1")
+            began_s = time.monotonic()
             assert member.stop() == 0
+            assert time.monotonic() - began_s < limit_s
     assert "still busy" not in member.log.read_text()
