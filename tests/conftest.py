@@ -141,10 +141,12 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatu
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    tiers = _select(config).tiers
-    config.hook.pytest_deselected(items=[item for item in items if _tier_of(item) not in tiers])
-    items[:] = [item for item in items if _tier_of(item) in tiers]
+    parts, tiers, _ = _select(config)
     names = {path: _name_of(path) for path in {item.path for item in items}}
+    files = {path for path, name in names.items() if find_part(name) in parts}
+    left_out = {item for item in items if item.path not in files or _tier_of(item) not in tiers}
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [item for item in items if item not in left_out]
     turns = {path: [*map(name.startswith, ORDER)].index(True) for path, name in names.items()}
     items.sort(key=lambda item: (turns[item.path], names[item.path]))
     groups = {path: pytest.mark.xdist_group(find_group(name)) for path, name in names.items()}

@@ -48,8 +48,8 @@ PARTS = {
     "manual": ("integration/etcd/manual/*",),
     "charm-options": ("integration/etcd/*",),
     "localjuju": ("integration/localjuju/*",),
-    "standbys": _daemon("*standby* *promotion* former_primary *_etcd held_commands"),
-    "backups": _daemon("*archive* backups* restore *snapshot* lagging_member withheld* undo"),
+    "standbys": ("integration/daemon/replication/*",),
+    "backups": ("integration/daemon/kvbackup/*", "integration/daemon/snapshot/*"),
     "disks": _daemon("*disk* power_cut* failed_syncs file_systems *space large_stores"),
     "faults": _daemon(
         "failover faults histories partitions *voter* transfers clocks diagnose *leases"

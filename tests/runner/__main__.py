@@ -137,9 +137,7 @@ def run_parts(suite: Suite, named: Sequence[str]) -> None:
 def require(missing: Sequence[str]) -> None:
     if missing:
         lines = ["run: the gate needs these:", *(f"  {line}" for line in missing)]
-        sys.exit(
-            "\n".join([*lines, 'To keep your PATH: sudo env "PATH=$PATH" ./run test-release'])
-        )
+        sys.exit("\n".join([*lines, 'To keep your PATH, begin with: sudo env "PATH=$PATH"']))
 
 
 def main(step: str, command: str, *named: str) -> None:
@@ -149,11 +147,11 @@ def main(step: str, command: str, *named: str) -> None:
         return
     if unknown := [part for part in named if part not in suite.parts]:
         sys.exit(
-            f"run: unknown part: {unknown[0]}; --list names the parts, "
-            "and ./run test-long PATH takes pytest's options"
+            f"run: unknown part: {unknown[0]}; --list names the parts: {' '.join(suite.parts)}\n"
+            "./run test-long PATH takes pytest's options"
         )
     if suite is RELEASE:
-        require(list_missing() if step == "check" else list_failed_installations())
+        require(list_missing(named or GATE) if step == "check" else list_failed_installations())
     if step == "start":
         run_parts(suite, named)
 

@@ -3,18 +3,26 @@
 import shutil
 import subprocess
 import sysconfig
+from collections.abc import Collection
 from pathlib import Path
 
 from tests.kit.releases import RELEASES, ROOT
 
-_CONDA = "micromamba create -p DIR -c conda-forge {}, and add DIR/bin to the end of PATH"
+_CONDA = "micromamba create -p DIR -c conda-forge rclone seaweedfs python=3.12; PATH=$PATH:DIR/bin"
 INSTALLED_BY_HAND = {
     "go": "install Go 1.26 or later from https://go.dev/dl",
     "npm": "apt-get install npm",
-    "gcc": "apt-get install gcc",
     "terraform": "install it from https://developer.hashicorp.com/terraform/install",
-    "rclone": _CONDA.format("rclone"),
-    "weed": _CONDA.format("seaweedfs"),
+    "gcc": "apt-get install gcc",
+    "Python.h": "apt-get install python3-dev",
+    "earlier releases": "git fetch --unshallow",
+    **dict.fromkeys(("rclone", "weed", "python3.12"), _CONDA),
+}
+ONLY_FOR = {
+    "rclone": "backups",
+    "weed": "backups",
+    "python3.12": "clients",
+    "Python.h": "compiled",
 }
 INSTALLED_BY_RUN = {
     "etcd": "etcd",
@@ -37,18 +45,24 @@ def _succeeds(*command: str) -> bool:
         return False
 
 
-def list_missing() -> list[str]:
-    """Return a line for each thing that the user has to install."""
-    missing = {name: how for name, how in INSTALLED_BY_HAND.items() if not shutil.which(name)}
-    if not Path(sysconfig.get_path("include"), "Python.h").exists():
-        missing["Python.h"] = "apt-get install python3-dev"
-    if not _succeeds("python3.12", "-c", "import ensurepip"):
-        missing["python3.12"] = (
-            f"apt-get install python3.12-venv, or {_CONDA.format('python=3.12')}"
-        )
-    if not _succeeds("git", "cat-file", "-e", RELEASES[0]):
-        missing["earlier releases"] = "git fetch --unshallow"
-    return [f"{name}: {how}" for name, how in missing.items()]
+def _is_installed(name: str) -> bool:
+    match name:
+        case "Python.h":
+            return Path(sysconfig.get_path("include"), name).exists()
+        case "python3.12":
+            return _succeeds(name, "-c", "import ensurepip")
+        case "earlier releases":
+            return _succeeds("git", "cat-file", "-e", RELEASES[0])
+    return shutil.which(name) is not None
+
+
+def list_missing(parts: Collection[str]) -> list[str]:
+    """Return a line for each installation that these parts need."""
+    missing: dict[str, list[str]] = {}
+    for name, remedy in INSTALLED_BY_HAND.items():
+        if (name not in ONLY_FOR or ONLY_FOR[name] in parts) and not _is_installed(name):
+            missing.setdefault(remedy, []).append(name)
+    return [f"{', '.join(names)}: {remedy}" for remedy, names in missing.items()]
 
 
 def list_failed_installations() -> list[str]:

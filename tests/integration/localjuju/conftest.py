@@ -1,6 +1,7 @@
 """A state directory, a packed charm and a model that jubilant drives."""
 
 import contextlib
+import json
 import os
 import platform
 import shutil
@@ -45,6 +46,10 @@ def state(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     before = os.environ.get("LOCALJUJU_DATA")
     os.environ["LOCALJUJU_DATA"] = str(data)
     yield data
+    if (data / "daemon.sock").exists():  # an interrupted fixture has not destroyed its model
+        juju = jubilant.Juju(cli_binary=str(JUJU))
+        for model in json.loads(juju.cli("models", "--format=json"))["models"]:
+            juju.destroy_model(model["short-name"], destroy_storage=True, force=True)
     if before is None:
         del os.environ["LOCALJUJU_DATA"]
     else:
