@@ -22,6 +22,7 @@ def _assemble_tree(folder: Path) -> Path:
     for name in ("src", "lib", "templates"):
         shutil.rmtree(tree / name)
         shutil.copytree(ROOT / name, tree / name)
+    (tree / "tests/unit/etcd_charm/conftest.py").unlink()  # it imports the charm's internals
     (tree / "dist").symlink_to(ROOT / "dist")
     (tree / ".cache").symlink_to(ROOT / ".cache")
     return tree
