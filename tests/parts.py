@@ -22,8 +22,8 @@ SPEED = (
     "integration/localjuju/test_speed",
     *_daemon(
         """
-        compaction defragmentation fair_turns freed_space large_ranges logins nothing_blocks
-        slow_disks watch_load
+        compaction defragmentation diagnose fair_turns freed_space large_ranges logins
+        nothing_blocks slow_disks watch_load
         """
     ),
 )
@@ -51,9 +51,7 @@ PARTS = {
     "standbys": ("integration/daemon/replication/*",),
     "backups": ("integration/daemon/kvbackup/*", "integration/daemon/snapshot/*"),
     "disks": _daemon("*disk* power_cut* failed_syncs file_systems *space large_stores"),
-    "faults": _daemon(
-        "failover faults histories partitions *voter* transfers clocks diagnose *leases"
-    ),
+    "faults": _daemon("failover faults histories partitions *voter* transfers clocks *leases"),
     "engine": ("integration/daemon/*",),
     "clients": ("integration/*", "conformance/*", "differential/*"),
     "kubernetes": ("kubernetes/*",),

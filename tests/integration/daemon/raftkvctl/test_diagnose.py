@@ -46,6 +46,7 @@ from tests.kit.disks import small_disk
 from tests.kit.flood import flood
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster, free_ports, is_healthy
+from tests.kit.sweeps import weekly_after_first
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
 
@@ -244,14 +245,18 @@ def test_who_is_cut_off_hides_no_new_member(tmp_path: Path, capsys: Output) -> N
 
 
 def test_who_runs_without_a_leader_is_not_called_unstarted(tmp_path: Path, capsys: Output) -> None:
-    cluster = Cluster("raftkv", tmp_path, size=3)
+    cluster = RelayedCluster("raftkv", tmp_path)
     cluster.make_members(["m0", "m1", "m2"])
-    words = cluster.members[2].arguments
-    words[words.index("--listen-peer-urls") + 1] = f"http://127.0.0.1:{free_ports(1)[0]}"
+    cluster.cut_off(cluster.members[2])
     try:
-        for member in cluster.members:
+        *others, isolated = cluster.members
+        for member in others:
             member.start()
         wait_for(lambda: is_healthy(cluster.endpoints[0]), 30, "the others serve")
+        with cluster.client(cluster.endpoints[:1]) as client:
+            for one in client.member_list():
+                cluster.relays.learn(one.member_id, one.name)
+        isolated.start()
         for command in (["diagnose"], ["audit", "k"]):
             run(["--endpoints", cluster.endpoints[0], *command])
             assert "m2 has not started yet, or runs at" in capsys.readouterr().err
@@ -594,7 +599,7 @@ def is_about_host(problem: dict) -> bool:
     return any(cause in problem["what"] for cause in causes)
 
 
-@pytest.mark.parametrize("name", CASES)
+@weekly_after_first("name", CASES)
 def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) -> None:
     inflict, expected = CASES[name]
     if name == "clock" and find_library() is None:
