@@ -21,7 +21,7 @@ from tests.kit.sweeps import SWEEP
 
 pytestmark = pytest.mark.long
 
-SEEDS = 12 * SWEEP
+SEEDS = 100 * SWEEP // 8
 DAEMON_TESTS = """
     access archive audit_log call_endings certificates damage deadlines failover faults
     formats histories leases locks lost_disks restore space standby

@@ -16,6 +16,7 @@ from etcd_charm.reconcile.relations import credentials
 from etcd_charm.workload import executor
 from etcdwire.changes.segments import parse_name
 from kvbackup.repository.layout import read_second
+from tests.kit.sweeps import weekly_after_first
 from tests.simulation.charm.authority import to_time
 from tests.simulation.charm.backed_up_model import BackedUpModel
 from tests.simulation.charm.executor_model import ExecutorModel
@@ -104,7 +105,7 @@ FAILURES: dict[str, Failure] = {
 }
 
 
-@pytest.mark.parametrize(
+@weekly_after_first(
     ("seed", "units", "days_between"), [(0, 3, 30), (1, 3, 4), (2, 3, 7), (3, 5, 10)]
 )
 def test_a_year_needs_no_operator_and_loses_nothing(tmp_path, seed, units, days_between):

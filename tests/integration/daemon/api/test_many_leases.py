@@ -72,7 +72,7 @@ def writes(endpoint: str) -> bool:
             return False
 
 
-@pytest.mark.long
+@pytest.mark.weekly
 def test_leases_through_the_death_of_a_leader(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         first, second, _ = cluster.members

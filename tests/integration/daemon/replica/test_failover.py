@@ -95,7 +95,7 @@ def kill_leader(cluster, counters):
     cluster.wait_healthy()
 
 
-@pytest.mark.parametrize("count", [2, pytest.param(100, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [2, pytest.param(100, marks=pytest.mark.weekly)])
 def test_killed_leaders(tmp_path, count):
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         counters = Counters(cluster)

@@ -131,6 +131,7 @@ def test_a_slow_transfer_does_not_make_the_file_grow(tmp_path: Path) -> None:
         assert read_v2(behind, "n1")
 
 
+@pytest.mark.weekly
 def test_what_is_written_during_a_transfer_follows_from_files(tmp_path: Path) -> None:
     """Memory holds 256 MiB of it. Without the rest, the state would have to be sent once more."""
     transfer_s = 96  # enough for a busy machine to write that much

@@ -31,7 +31,7 @@ def empty(server: runner.Server, client: Client) -> None:
     client.compact(client.status().revision, physical=True)
 
 
-@pytest.mark.long
+@pytest.mark.weekly
 def test_requests_leave_nothing_behind(tmp_path: Path) -> None:
     with (
         Cluster("raftkv", tmp_path, flags=["--bcrypt-cost=4"]) as cluster,
