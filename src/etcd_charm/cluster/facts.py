@@ -268,6 +268,7 @@ class EngineFacts:
     """Whether it has served since it was started; without a quorum it cannot begin to."""
     is_crashing: bool = False
     """It ends again and again before it is ready."""
+    crashing_since_s: int = 0
     crashes_s: tuple[int, ...] = ()
     """The times of its last crashes."""
     manual: ManualWork = ManualWork()

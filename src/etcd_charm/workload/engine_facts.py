@@ -1,6 +1,7 @@
 """Collecting the facts about this machine's engine and its data."""
 
 import datetime as dt
+import time
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +13,7 @@ from etcd_charm.workload.backups import restoring
 from etcd_charm.workload.engines import service, sync_times
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.state import MetricState, StatePart
 from etcd_charm.workload.machine.storage import DATA
 
 
@@ -20,6 +22,15 @@ def _read_crashes(paths: Paths) -> tuple[int, ...]:
     with suppress(OSError, ValueError):
         return tuple(map(int, paths.crashes.read_text().split()))
     return ()
+
+
+def _track_restarts(part: StatePart[MetricState], restarts: int) -> int:
+    """Return since when systemd keeps restarting the member, after any kind of exit; else 0."""
+    last = part.load()
+    if not 0 < last.restarts_then <= restarts:
+        part.note(crashing_since_s=int(time.time()) if restarts else 0, restarts_then=restarts)
+        return 0
+    return last.crashing_since_s if restarts - last.restarts_then >= service.CRASHES else 0
 
 
 def read(
@@ -35,10 +46,10 @@ def read(
     store, keys = machine.store, KeyFiles(machine.paths)
     member, addresses = store.member.load(), store.addresses.load()
     place, rebuild = store.storage.load(), store.rebuild.load()
-    start = machine.service.judge_start() if is_running and not is_ready else None
+    restarts, is_old = machine.service.count_restarts() if is_running else (0, False)
     report, upgrade = restoring.read_report(place.restore), trial.read_upgrade(machine)
     version = upgrade.staged_version if is_running else upgrade.current_version
-    is_crashing = start is service.Start.CRASHED
+    is_crashing = not is_ready and restarts >= service.CRASHES
     data, damage = repair.inspect_data(
         machine, token, storage, manual, is_crashing=is_crashing, is_ready=is_ready
     )
@@ -47,11 +58,12 @@ def read(
         is_running=is_running,
         is_ready=is_ready,
         is_crashing=is_crashing,
+        crashing_since_s=_track_restarts(store.metrics, restarts),
         crashes_s=_read_crashes(machine.paths),
         manual=manual,
         notices=store.report.load().notices,
         is_listed_elsewhere=moves.is_listed_elsewhere(addresses),
-        is_stuck=start is service.Start.STUCK,
+        is_stuck=is_old and not is_ready,
         internal_error=store.metrics.load().internal_error if is_ready else "",
         upgrade=upgrade,
         no_quorum_since_s=store.absence.load().no_quorum_since_s,

@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -58,7 +59,7 @@ class Watcher:
             peers=frozenset(remote.partition(":")[0] for remote in remotes),
             status_text=unit.get("StatusText", ""),
             certificate_due_s=due_s if due_s <= time.time() else 0,
-            problems=(has_lost_files, host.read_disk(data).is_bad),
+            problems=(has_lost_files, replace(host.read_disk(data), is_read_only=False).is_bad),
         )
 
     def sample_health(self) -> Sample | None:

@@ -107,10 +107,6 @@ class FakeSystemd:
     def _show(self) -> dict[str, object]:
         cluster, is_crashing = self.actor.cluster, self.defect == "crashes"
         self.was_ready |= self.actor.is_running and cluster is not None and cluster.has_quorum()
-        if is_crashing:  # as the wake script does
-            times = range(self.started_s + 2, self.model.now_s + 1, 2)[-60:]
-            self.touch(self.paths.crashes)
-            self.paths.crashes.write_text("\n".join(map(str, times)))
         state = "active" if self.was_ready else "activating"
         return {
             "LoadState": "loaded" if self.loaded else "not-found",

@@ -74,16 +74,16 @@ class Service:
         """Whether the engine has notified systemd that it serves clients."""
         return self._read_state() == "active"
 
-    def judge_start(self) -> Start:
-        """Return what keeps an engine that runs from being ready."""
+    def count_restarts(self) -> tuple[int, bool]:
+        """Return systemd's restarts, and whether the process is a minute old. Then none counts."""
         try:
             found = host.read_properties(self.name, "NRestarts", "ExecMainStartTimestampMonotonic")
         except host.ProgramFailed:
-            return Start.UNDER_WAY
+            return 0, False
         began_s = int(found.get("ExecMainStartTimestampMonotonic") or "0") / 1e6
         if began_s and time.monotonic() - began_s >= STUCK_S:
-            return Start.STUCK
-        return Start.CRASHED if int(found.get("NRestarts") or "0") >= CRASHES else Start.UNDER_WAY
+            return 0, True
+        return int(found.get("NRestarts") or "0"), False
 
     def has_outdated_libraries(self) -> bool:
         """Whether an update of the system has replaced code that the engine's process runs."""

@@ -5,13 +5,15 @@ content; the log of the engine holds no values.
 """
 
 import io
+import json
 import tarfile
 from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.machine.state import StateStore, encode
+from etcd_charm.workload.machine.state import KEYS, StateStore
 
 LOG_LINES = 5000
 COMMANDS: Mapping[str, tuple[str, ...]] = {
@@ -29,7 +31,10 @@ COMMANDS: Mapping[str, tuple[str, ...]] = {
 def pack_bundle(paths: Paths, service: str, texts: Mapping[str, str], target: Path) -> None:
     """Write the archive: the given texts, the configuration, and what the commands print."""
     state = StateStore(paths.memory).load() | {"restore": None, "bucket_asked": ""}
-    files = {**texts, "memory.json": encode(state)}
+    state = {KEYS.get(name, name): value for name, value in state.items()}
+    state["errors"] = [asdict(error) for error in state["errors"]]
+    state["first_start"] = state["first_start"] and asdict(state["first_start"])
+    files = {**texts, "memory.json": json.dumps(state, indent=1, default=str)}
     for name, command in COMMANDS.items():
         files[name] = _run([word.format(service=service) for word in command])
     for path in (paths.config, paths.find_unit_file(service)):

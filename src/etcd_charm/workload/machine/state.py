@@ -25,14 +25,8 @@ logger = logging.getLogger(__name__)
 
 VERSION: Final = 5
 """Each version adds fields, which earlier files get by default. Version 1 names no version."""
-KEYS: Final = {
-    "errors": "flaws",
-    "last_known_endpoints": "doors",
-    "last_known_cluster_id": "doors_cluster_id",
-}
+KEYS: Final = {"last_known_endpoints": "doors", "last_known_cluster_id": "doors_cluster_id"}
 """The fields whose keys in the file have other names."""
-RETIRED: Final = {"crashing_since_s": 0, "restarts_then": 0}
-"""Keys that only released charms use."""
 
 
 @frozen
@@ -180,6 +174,9 @@ class MetricState:
     sync_counts: tuple[int, ...] = ()
     sync_p99_ms: int = 0
     sync_measured_s: int = 0
+    crashing_since_s: int = 0
+    restarts_then: int = 0
+    """Since when every hook has found a newly restarted member, and systemd's count at that time."""
 
 
 @frozen
@@ -221,7 +218,7 @@ _State = TypeVar("_State")
 def encode(values: Values) -> str:
     """Return the text of the file."""
     content = {KEYS.get(name, name): value for name, value in values.items()}
-    content["flaws"] = {error.code.name: str(error) for error in values["errors"]}
+    content["flaws"] = {error.code.name: str(error) for error in content.pop("errors")}
     content["absences"] = {f"{member_id:x}": since_s for member_id, since_s in values["absences"]}
     return json.dumps({"version": VERSION, **content}, indent=1, default=asdict) + "\n"
 
@@ -276,7 +273,7 @@ class StateStore:
     """The file and its parts. A change is on disk when its call, or its transaction, returns."""
 
     def __init__(self, path: Path) -> None:
-        self.defaults: Values = dict(RETIRED)
+        self.defaults: Values = {}
         self.member = StatePart(self, MemberState)
         self.storage = StatePart(self, StorageState)
         self.addresses = StatePart(self, AddressState)

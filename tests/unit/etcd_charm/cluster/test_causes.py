@@ -28,15 +28,24 @@ def report(known):
     return describe(known, decide(known))
 
 
-@pytest.mark.parametrize("crashes_s", [(950, 1000), (960, 980, 1000), (800, 850, 990, 1000)])
-def test_few_crashes_or_a_short_burst_are_no_crash_loop(crashes_s):
-    engine = replace(RUNNING, crashes_s=crashes_s)
-    assert report(facts(engine=engine, view=view(member(0)), now_s=1015)).level is Level.ACTIVE
+@pytest.mark.parametrize(
+    ("restarts", "now_s", "level"),
+    [(2, 1060, Level.ACTIVE), (9, 1059, Level.ACTIVE), (3, 1060, Level.BLOCKED)],
+)
+def test_a_minute_of_restarts_is_a_crash_loop_even_after_clean_exits(
+    machine, monkeypatch, restarts, now_s, level
+):
+    monkeypatch.setattr("time.time", lambda: 1000)
+    machine.count_restarts = iter([(1, False), (restarts, False)]).__next__
+    assert not machine.workload.inspect("token", None).crashing_since_s
+    since_s = machine.workload.inspect("token", None).crashing_since_s
+    engine = replace(RUNNING, crashing_since_s=since_s, crashes_s=(10, 20))
+    assert report(facts(engine=engine, view=view(member(0)), now_s=now_s)).level is level
 
 
 @pytest.mark.parametrize(("now_s", "level"), [(1020, Level.BLOCKED), (1030, Level.ACTIVE)])
 def test_a_crash_loop_ends_when_the_next_crash_is_overdue(now_s, level):
-    engine = replace(RUNNING, crashes_s=(900, 940, 970, 985, 1000))
+    engine = replace(RUNNING, crashing_since_s=900, crashes_s=(970, 985, 1000))
     assert report(facts(engine=engine, view=view(member(0)), now_s=now_s)).level is level
 
 

@@ -66,6 +66,9 @@ class Machine:
     def show(self, *names):
         return {}
 
+    def count_restarts(self):
+        return 0, False
+
     def read_start_progress(self):
         return ""
 

@@ -2,10 +2,13 @@
 
 import json
 import shutil
+import tarfile
 from pathlib import Path
 
 import pytest
 
+from etcd_charm.workload.machine import debug_bundle
+from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import StateStore
 
 FIXTURES = Path(__file__).resolve().parents[3] / "fixtures"
@@ -23,3 +26,18 @@ def test_a_released_state_becomes_version_5_and_keeps_every_field(tmp_path, comm
     before.pop("version", None)
     assert {name: after[name] for name in before} == before
     assert StateStore(path).load() == StateStore(released).load()
+
+
+def test_the_debug_bundle_shows_the_state_in_its_released_form(tmp_path, monkeypatch):
+    monkeypatch.setattr(debug_bundle, "COMMANDS", {})
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    state = json.loads((FIXTURES / "memory-bbfb904e.json").read_text())
+    state |= {"absences": {"a": 5}, "flaws": {"WRITE_FAILED": "disk full"}}
+    paths.var.mkdir(parents=True)
+    paths.memory.write_text(json.dumps(state))
+    debug_bundle.pack_bundle(paths, "raftkvd", {}, tmp_path / "bundle")
+    with tarfile.open(tmp_path / "bundle") as bundle:
+        shown = json.load(bundle.extractfile("etcd-debug/memory.json"))
+    assert state.keys() - shown.keys() == {"version", "flaws"}
+    assert (shown["absences"], shown["first_start"]) == ([[10, 5]], state["first_start"])
+    assert "disk full" in shown["errors"][0].values()

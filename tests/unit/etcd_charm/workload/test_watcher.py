@@ -121,6 +121,9 @@ def test_a_disk_that_is_full_or_has_room_again_gives_the_charm_a_hook(unit, path
         system = os.statvfs_result((1024, 1024, 1 << 20, kib, kib, inodes, free, free, 0, 255))
         monkeypatch.setattr(os, "statvfs", {paths.data: system}.get)
         assert unit.count_hooks() == hooks, system
+    read_only = os.statvfs_result((*system[:8], os.ST_RDONLY, 255))
+    monkeypatch.setattr(os, "statvfs", {paths.data: read_only}.get)
+    assert unit.count_hooks() == 0
 
 
 def test_options_that_change_without_a_hook_are_noticed_by_the_unit_that_leads(unit, paths):
