@@ -5,6 +5,9 @@ from collections.abc import Iterable
 from etcd_charm.cluster.conditions import RECHECK_S, Condition
 from etcd_charm.cluster.steps import Waiting, WokenBy
 
+SOON_S = 1
+RETRY_S = 10
+
 
 def choose_wake(waits: Iterable[Waiting], conditions: Iterable[Condition]) -> Waiting | None:
     """Return the timer to set; `None` if the unit has converged, or only an action can change it.

@@ -14,6 +14,7 @@ from etcd_charm.cluster.facts import (
     Turn,
     UnitName,
 )
+from etcd_charm.cluster.identity import KnownMember
 from etcdwire.data_classes import frozen
 
 
@@ -184,8 +185,45 @@ class DisarmNoSpace:
     """Let the cluster accept writes again."""
 
 
+@frozen
+class CreateAccount:
+    """Create the engine's lost user, by which the charm recognises the member's ports."""
+
+
+@frozen
+class RelinkStorage:
+    """Use this member's storage, which has come back at another mount point."""
+
+    home: str
+
+
+@frozen
+class RewriteState:
+    """Rewrite a lost state file. The member's settings stay unknown, so it restarts in its turn."""
+
+    home: str
+    member: KnownMember
+
+
+@frozen
+class RewriteToken:
+    """Rewrite the token file beside data that has this cluster's ID."""
+
+    home: str
+    token: str
+
+
+@frozen
+class RecordIssued:
+    """Publish the client certificates of an action that was cut short."""
+
+    issued: str
+
+
+Recovery = CreateAccount | RelinkStorage | RewriteState | RewriteToken
 Step = (
-    FoundCluster
+    Recovery
+    | FoundCluster
     | AddLearner
     | StartJoiner
     | StartMember

@@ -13,6 +13,7 @@ import ops
 from etcd_charm.cluster.backups.jobs import choose_schedule
 from etcd_charm.cluster.clients import ClientGrant, UserSpec
 from etcd_charm.cluster.conditions import Code, Condition
+from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import MemberId, ModelFacts, PeerUnit, UnitName, name_member
 from etcd_charm.cluster.identity import Identity, KnownMember
 from etcd_charm.cluster.interfaces import tls
@@ -253,7 +254,12 @@ class JujuFacts(ModelFacts):
 
 
 def gather(
-    charm: ops.CharmBase, goal_state: GoalState, host: Host, state: ModelState
+    charm: ops.CharmBase,
+    goal_state: GoalState,
+    host: Host,
+    state: ModelState,
+    *,
+    needs_goal_state: bool,
 ) -> JujuFacts:
     """Read all that a decision needs from Juju. The machine has a word in the options.
 
@@ -267,7 +273,8 @@ def gather(
     record = bags.decode_record(bag or {})
     revoking = credentials.list_revoking(bag or {})
     issued, revoked = credentials.read_issued(charm, relation, revoking)
-    units, peers, leavers = _read_units(charm, goal_state)
+    units = goal_state.read_units() if needs_goal_state else _guess_units(charm, goal_state)
+    peers, leavers = _read_peers(relation, units), _read_leavers(charm, units, goal_state)
     return JujuFacts(
         unit=UnitName(charm.unit.name),
         is_leader=charm.unit.is_leader(),
@@ -291,7 +298,7 @@ def gather(
         clients_gone=bags.decode_names(bag.get(bags.CLIENTS_GONE, "") if bag else ""),
         client_requests=read_requests(charm.model, chosen.reader),
         zone=os.environ.get("JUJU_AVAILABILITY_ZONE", ""),
-        round_trip_shown_ms=_read_number(own, bags.ROUND_TRIP),
+        round_trip_shown_ms=int(own.get(bags.ROUND_TRIP) or "0"),
         peers=peers,
         leavers=leavers,
         authorities=credentials.load_authorities(charm.model, bag) if bag else None,
@@ -331,10 +338,6 @@ def _read_bags(
     if relation is None:
         return None, None, {}
     return relation, relation.data[charm.app], relation.data[charm.unit]
-
-
-def _read_number(bag: Mapping[str, str] | None, key: str) -> int:
-    return int(bag.get(key) or "0") if bag else 0
 
 
 def _join_authorities(own: Mapping[str, str], ca: str, peers: tuple[PeerUnit, ...]) -> str:
@@ -414,12 +417,16 @@ def _read_options(
     )
 
 
-def _read_units(
-    charm: ops.CharmBase, goal_state: GoalState
-) -> tuple[Mapping[UnitName, str], tuple[PeerUnit, ...], tuple[PeerUnit, ...]]:
-    """Return the state of each unit, what peers show, and what leavers show."""
-    units, relation = goal_state.read_units(), find_peer_relation(charm.model)
-    return units, _read_peers(relation, units), _read_leavers(charm, units, goal_state)
+def _guess_units(charm: ops.CharmBase, goal_state: GoalState) -> Mapping[UnitName, str]:
+    """Fall back on the peer relation where goal-state fails, as it can for good (juju/juju#23212).
+
+    That relation does not tell which units are joining or leaving, so no change may rest on this.
+    """
+    with contextlib.suppress(Retry):
+        return goal_state.read_units()
+    relation = find_peer_relation(charm.model)
+    units = (charm.unit, *(relation.units if relation else ()))
+    return {UnitName(unit.name): "unknown" for unit in units}
 
 
 def _read_peers(

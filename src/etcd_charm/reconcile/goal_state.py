@@ -11,12 +11,10 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Protocol
 
-import ops
 from ops import hookcmds
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import UnitName
-from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 
 DYING = "dying"
 MAINTENANCE = "maintenance"
@@ -73,33 +71,6 @@ class JujuGoalState:
         words = ["unit-get", "public-address"]
         done = subprocess.run(words, check=False, capture_output=True, text=True)
         return done.stdout.strip() if done.returncode == 0 else ""
-
-
-class PeerGoalState:
-    """Falls back on the peer relation where goal-state fails, as it can for good (juju/juju#23212).
-
-    That relation does not tell which units are joining or leaving, so no change may rest on this.
-    """
-
-    def __init__(self, goal_state: GoalState, model: ops.Model) -> None:
-        self._goal_state = goal_state
-        self._model = model
-
-    def read_units(self) -> dict[UnitName, str]:
-        """Return the status of each unit, or else call this unit and its peers alive."""
-        with contextlib.suppress(Retry):
-            return self._goal_state.read_units()
-        relation = find_peer_relation(self._model)
-        units = (self._model.unit, *(relation.units if relation else ()))
-        return {UnitName(unit.name): "unknown" for unit in units}
-
-    def read_leaver(self, relation_id: int, unit: UnitName) -> Mapping[str, str]:
-        """Return the databag of a unit that left a relation."""
-        return self._goal_state.read_leaver(relation_id, unit)
-
-    def read_public_address(self) -> str:
-        """Return this unit's public address."""
-        return self._goal_state.read_public_address()
 
 
 def _ask() -> dict[UnitName, str]:

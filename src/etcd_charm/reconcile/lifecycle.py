@@ -122,7 +122,7 @@ class Teardown:
 
     def _decide(self) -> LeaveDecision:
         try:
-            self._reconciler.hook.repair()
+            self._reconciler.hook.recover()
             juju = self._reconciler.observer.read_juju()
             if wanted := juju.describe_wanted():
                 with suppress(OSError):  # a full disk keeps nobody from leaving

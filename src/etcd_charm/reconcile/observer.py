@@ -1,7 +1,7 @@
 """Reading the facts of a hook from Juju, this machine and the cluster.
 
-Nothing here writes a databag, repairs a file or changes the cluster. The workload's probes keep their
-last samples in the unit's state, to measure trends.
+Nothing here changes a file, a databag or the cluster. Probes that measure trends need their last
+samples, so those are returned beside the facts, for the caller to record.
 """
 
 import secrets
@@ -16,9 +16,20 @@ from etcd_charm.cluster.facts import ClusterView, EngineFacts, Facts, RestoreSta
 from etcd_charm.cluster.interfaces import access_drift
 from etcd_charm.cluster.members import dead
 from etcd_charm.cluster.members.moving import list_moves
-from etcd_charm.reconcile.gather import JujuFacts, gather, read_diverged
-from etcd_charm.reconcile.goal_state import GoalState, PeerGoalState
+from etcd_charm.cluster.recovery import Records
+from etcd_charm.reconcile.gather import (
+    JujuFacts,
+    gather,
+    read_diverged,
+    read_known_member,
+    read_storage,
+)
+from etcd_charm.reconcile.goal_state import GoalState
+from etcd_charm.reconcile.relations.backups import look_at_bucket
+from etcd_charm.reconcile.relations.credentials import list_unrecorded
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.interfaces import Workload
+from etcd_charm.workload.machine.state import Values
 
 TOKEN_BYTES = 8
 
@@ -31,13 +42,28 @@ class Observer:
 
     def read_juju(self, *, needs_goal_state: bool = True) -> JujuFacts:
         """Return what the Juju model says."""
-        units = self.goal_state
-        if not needs_goal_state:
-            units = PeerGoalState(units, self._charm.model)
-        return gather(self._charm, units, self._workload.host, self._workload.store.model.load())
+        charm, host, state = self._charm, self._workload.host, self._workload.store.model.load()
+        return gather(charm, self.goal_state, host, state, needs_goal_state=needs_goal_state)
 
-    def read_facts(self, juju: JujuFacts) -> Facts:
+    def read_records(self, issued: str) -> Records:
+        """Compare the charm's records, and the certificates `issued` here, with the data and the databags."""
+        charm = self._charm
+        known, peers = read_known_member(charm), find_peer_relation(charm.model)
+        records = self._workload.service.read_records(known, read_storage(charm.model))
+        is_lost = issued and peers and list_unrecorded(charm, peers, issued)
+        return replace(records, unrecorded_certificates=issued if is_lost else "")
+
+    def read_backups(self, facts: Facts) -> tuple[Facts, Values]:
+        """Add the state of the bucket and the archiver."""
+        with self._workload.store.collect() as samples:
+            return look_at_bucket(self._charm, self._workload.archive, facts), samples
+
+    def read_facts(self, juju: JujuFacts) -> tuple[Facts, Values]:
         """Probe the engine and the cluster, and join the results with what Juju says."""
+        with self._workload.store.collect() as samples:
+            return self._probe(juju), samples
+
+    def _probe(self, juju: JujuFacts) -> Facts:
         token = juju.record.claim.token if juju.record.claim else ""
         engine = self._workload.service.inspect(token, juju.storage)
         view, public = self._probe_cluster(juju, engine), juju.addresses.public
@@ -107,6 +133,8 @@ class Observer:
         silent = [unit for unit, member in suspects.items() if member.member_id in lost]
         last = self._workload.store.absence.load()
         since_s = dead.track_silence(last.silent_since_s, last.silence_seen_s, silent, facts.now_s)
+        seen_s = facts.now_s if since_s else 0
+        self._workload.store.absence.note(silent_since_s=dict(since_s), silence_seen_s=seen_s)
         return replace(facts, silent_since_s=since_s)
 
 

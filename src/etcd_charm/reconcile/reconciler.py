@@ -7,10 +7,12 @@ import ops
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.schedule import SOON_S
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.goal_state import GoalState
-from etcd_charm.reconcile.loop import SOON_S, Hook, Outcome
+from etcd_charm.reconcile.loop import Hook
 from etcd_charm.reconcile.observer import Observer
+from etcd_charm.reconcile.outcome import Outcome
 from etcd_charm.reconcile.relations.publish import Publisher
 from etcd_charm.workload.interfaces import Workload
 
@@ -20,7 +22,8 @@ class Reconciler:
 
     def __init__(self, charm: ops.CharmBase, workload: Workload, goal_state: GoalState) -> None:
         self.unit = charm.unit.name
-        self.observer, self.publisher = Observer(charm, workload, goal_state), Publisher(charm)
+        self.observer = Observer(charm, workload, goal_state)
+        self.publisher = Publisher(charm, workload)
         self.hook = Hook(charm, workload, self.observer, self.publisher)
         self._host = workload.host
         self._outcome: Outcome | None = None
@@ -50,7 +53,7 @@ class Reconciler:
     def adopt_options(self, juju: JujuFacts) -> None:
         """Record the options that an action uses: it may run ahead of `config-changed`."""
         self.hook.watch_options(juju)
-        self.hook.record_options(juju)
+        self.publisher.record_options(juju)
 
     def find_neighbour(self) -> str:
         """Return the other unit that owns this machine, if any. This one then touches nothing."""

@@ -13,7 +13,7 @@ from etcd_charm.workload.backups import restoring
 from etcd_charm.workload.engines import service, sync_times
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.machine.state import MetricState, StatePart
+from etcd_charm.workload.machine.state import MetricState, StatePart, StateStore
 from etcd_charm.workload.machine.storage import DATA
 
 
@@ -35,6 +35,7 @@ def _track_restarts(part: StatePart[MetricState], restarts: int) -> int:
 
 def read(
     machine: restoring.Machine,
+    store: StateStore,
     token: str,
     storage: Path | None,
     manual: ManualWork,
@@ -43,11 +44,11 @@ def read(
     is_ready: bool,
 ) -> EngineFacts:
     """Return the facts, given the state of the service."""
-    store, keys = machine.store, KeyFiles(machine.paths)
+    keys, report = KeyFiles(machine.paths), restoring.read_report(store.storage.load().restore)
     member, addresses = store.member.load(), store.addresses.load()
     place, rebuild = store.storage.load(), store.rebuild.load()
     restarts, is_old = machine.service.count_restarts() if is_running else (0, False)
-    report, upgrade = restoring.read_report(place.restore), trial.read_upgrade(machine)
+    upgrade = trial.read_upgrade(machine, store.trial.load())
     version = upgrade.staged_version if is_running else upgrade.current_version
     is_crashing = not is_ready and restarts >= service.CRASHES
     data, damage = repair.inspect_data(

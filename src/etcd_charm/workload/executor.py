@@ -22,6 +22,7 @@ from etcd_charm.cluster.identity import KnownMember
 from etcd_charm.cluster.manual_work import EDITED, ManualWork
 from etcd_charm.cluster.members.guard import ORDERS, RESTARTS
 from etcd_charm.cluster.notices import Notice
+from etcd_charm.cluster.recovery import Records
 from etcd_charm.workload import (
     cluster_view,
     engine_facts,
@@ -118,25 +119,23 @@ class LocalService:
         assert self._wanted is not None, "steps run after prepare"
         return self._wanted
 
-    def install(self, engine: str, supplies: Supplies) -> str:
+    def install(self, engine: str, supplies: Supplies) -> None:
         host.ensure_system_user(USER, self._paths.var)
         host.ensure_directory(self._paths.var, mode=0o755)
         own = (self._paths.untold.name, self._paths.archive.name)  # other folders may hold data
         host.restore_owner(self._paths.var, "root", enters=lambda name: name in own)
-        version = trial.stage(choose_engine(self._paths, engine), supplies, self._store)
-        if self._store.member.load().engine != engine:
-            self._store.member.change(engine=engine)
-        return version
+        chosen = choose_engine(self._paths, engine)
+        trial.stage(chosen, supplies, self._store.trial)
+        if self._store.member.load().force_alone:
+            chosen.builds.activate()  # adopted data that does not start may need this build
+        self._store.member.change(engine=engine)
 
     def read_version(self, engine: str) -> str:
         return builds.read_version(choose_engine(self._paths, engine).builds.current)
 
-    def recover(self, known: KnownMember | None, storage: Path | None) -> None:
-        if self._paths.data.exists():  # the member's own ports are known by their user
-            host.ensure_system_user(USER, self._paths.var)
-        if known is not None:
-            engine = choose_engine(self._paths, known.engine)
-            recovery.recover(replace(self.machine, engine=engine), known, storage)
+    def read_records(self, known: KnownMember | None, storage: Path | None) -> Records:
+        engine = choose_engine(self._paths, known.engine) if known else self._engine
+        return recovery.read(replace(self.machine, engine=engine), known, storage)
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         wanted = replace(
@@ -218,14 +217,14 @@ class LocalService:
         self._write_config()
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
-        known = self._store.addresses.load()
+        machine, store, known = self.machine, self._store, self._store.addresses.load()
         is_ready = self._service.is_ready()
         is_running = is_ready or self._service.is_running()
         is_undisturbed = is_ready and time.monotonic() < self._undisturbed_until_s
         manual = ManualWork() if is_undisturbed else manual_work.inspect(self.machine)
         self._undisturbed_until_s = 0.0
         found = engine_facts.read(
-            self.machine, token, storage, manual, is_running=is_running, is_ready=is_ready
+            machine, store, token, storage, manual, is_running=is_running, is_ready=is_ready
         )
         return replace(found, has_lost_address=moves.has_lost_address(known, self._wanted))
 
@@ -238,10 +237,8 @@ class LocalService:
         if are_repeated(engine.crashes_s):
             self._store.add_notice(Notice.CRASHES, engine.crashes_s[-1])
         manual_work.note_replaced_data(self.machine)
-        started, notices = (
-            self._store.member.load().started_with,
-            self._store.report.load().notices,
-        )
+        started = self._store.member.load().started_with
+        notices = self._store.report.load().notices
         return replace(engine, first_urls=frozenset(), started_with=started, notices=notices)
 
     def check_requests(self) -> None:
@@ -265,10 +262,13 @@ class LocalService:
             self._paths.crashes.unlink(missing_ok=True)
         if isinstance(step, REPLACING):
             self._store.storage.note(data_created="")
-        self._run(step, view)
+        if isinstance(step, steps.Recovery):
+            recovery.run(self.machine, self._store.addresses, step)
+        else:
+            self._run(step, view)
 
     def _run(self, step: steps.Step, view: ClusterView | None) -> None:
-        urls = order_urls(view)
+        urls, own_url = order_urls(view), self._store.addresses.load().serving_url
         match step:
             case steps.FoundCluster(token):
                 desired = self._desired
@@ -291,9 +291,7 @@ class LocalService:
             case steps.Promote(member_id, wait_s):
                 self._admin.promote_within(urls, member_id, wait_s)
             case steps.HandOver(member_id):
-                self._admin.transfer_leadership(
-                    self._store.addresses.load().serving_url, member_id
-                )
+                self._admin.transfer_leadership(own_url, member_id)
             case steps.RemoveMember(member_id):
                 self._admin.remove_member(urls, member_id)
             case steps.UpdateMember(member_id, peer_url):
@@ -303,9 +301,10 @@ class LocalService:
                 self._data.set_aside(self.storage, is_repair=step.is_repair)
             case steps.BeginRepair() if view is not None:
                 self._hand_over_before_restart(view)
-                repair.begin(self.machine, step)
+                repair.begin(self.machine, self._store.repair, step)
             case steps.FinishRepair() if view is not None:
                 repair.finish(self.machine, self._maintenance, view, self._desired.member_name)
+                self._store.repair.change(is_repairing=False)
             case steps.CompactHistory() | steps.Defragment() | steps.DisarmNoSpace() if (
                 view is not None
             ):
@@ -313,7 +312,8 @@ class LocalService:
             case steps.DropFormerCopy():
                 self._data.drop_former()
             case steps.StopForRebuild(rebuild_id):
-                rebuild.stop(self.machine, rebuild_id, self._desired.token, self.storage)
+                token = self._desired.token
+                rebuild.stop(self.machine, self._store.rebuild, rebuild_id, token, self.storage)
             case steps.ForceAlone(rebuild_id):
                 self._force_alone(rebuild_id)
             case steps.KeepAccess(access):
@@ -392,9 +392,7 @@ class LocalService:
         self._store.demand_room()  # a full disk fails here, while the member serves
         if self._target is not None:
             self._move_data(self._target)
-        self._store.member.change(
-            started_with=""
-        )  # the files count once the former process is gone
+        self._store.member.change(started_with="")  # until the old process is gone
         self._write_for_start()
         if not self._service.restart(when_stopped=self._remember_start):
             raise Retry("the engine is restarting")
@@ -498,7 +496,7 @@ class LocalService:
         self._data.demand_engine(home, self._engine.name)
         # Before the mark: data of ours that is not forced would wait for its former members.
         with self._store.transaction():
-            self._store.storage.change(home=str(home), home_was_mount=home.is_mount())
+            self._data.record_home(home)
             self._store.member.change(force_alone=True)
         self._data.link(home)
         self._data.mark(home, token)

@@ -14,6 +14,7 @@ from etcd_charm.cluster.backups.records import BackupSummary
 from etcd_charm.cluster.facts import Access, ClusterView, EngineFacts, MemberId
 from etcd_charm.cluster.identity import KnownMember
 from etcd_charm.cluster.interfaces.access_changes import AuthState
+from etcd_charm.cluster.recovery import Records
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.workload.engines.interface import (
@@ -44,14 +45,14 @@ from kvclient.archive.stream import Part
 class MemberService(Protocol):
     """This unit's member: its engine, its files and its systemd service."""
 
-    def install(self, engine: str, supplies: Supplies) -> str:
-        """Stage an engine and return its version. Only the first one becomes current at once."""
+    def install(self, engine: str, supplies: Supplies) -> None:
+        """Stage an engine. Only the first one becomes current at once."""
 
     def read_version(self, engine: str) -> str:
         """Return the version that starts next, or "" if none is installed."""
 
-    def recover(self, known: KnownMember | None, storage: Path | None) -> None:
-        """Restore a lost account, and a lost state or token file if the data is this member's."""
+    def read_records(self, known: KnownMember | None, storage: Path | None) -> Records:
+        """Compare the machine's records with its data."""
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         """Write certificates and scripts. A changed configuration waits for the next start."""

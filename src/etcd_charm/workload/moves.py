@@ -109,7 +109,7 @@ def note_places(store: StateStore, view: ClusterView, wanted: Wanted | None) -> 
     urls = next((m.peer_urls for m in view.members if m.name == wanted.member_name), ())
     announced = wanted.peer_url if wanted.peer_url in urls else next(iter(urls), "")
     if announced not in ("", known.announced_url):
-        store.addresses.change(announced_url=announced)
+        store.addresses.note(announced_url=announced)
         is_same_cluster = view.has_quorum and view.cluster_id == known.last_known_cluster_id
         if is_same_cluster and known.announced_url == wanted.peer_url:
             store.add_notice(Notice.PEER_URL)

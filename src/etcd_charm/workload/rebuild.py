@@ -7,10 +7,17 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DataState, LogPosition, RebuildState
 from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.machine import damage_file, host
+from etcd_charm.workload.machine.state import RebuildProgress, StatePart
 from etcd_charm.workload.machine.storage import DATA
 
 
-def stop(machine: Machine, rebuild_id: str, token: str, storage: Path | None) -> None:
+def stop(
+    machine: Machine,
+    part: StatePart[RebuildProgress],
+    rebuild_id: str,
+    token: str,
+    storage: Path | None,
+) -> None:
     """Stop the member, and remember the end of its log for the comparison.
 
     Raises:
@@ -18,12 +25,12 @@ def stop(machine: Machine, rebuild_id: str, token: str, storage: Path | None) ->
     """
     machine.service.stop()
     position = _read_position(machine, token, storage)
-    machine.store.rebuild.change(
+    part.change(
         rebuild_id=rebuild_id,
         rebuild_state=RebuildState.STOPPED.value,
         log_term=position.term,
         log_index=position.index,
-        stopped_for=(*machine.store.rebuild.load().stopped_for, rebuild_id),
+        stopped_for=(*part.load().stopped_for, rebuild_id),
     )
 
 

@@ -17,7 +17,7 @@ from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.engines import etcd_crashes, log_heads
 from etcd_charm.workload.interfaces import Maintenance
 from etcd_charm.workload.machine import damage_file
-from etcd_charm.workload.machine.state import RepairState
+from etcd_charm.workload.machine.state import RepairState, StatePart
 from etcd_charm.workload.machine.storage import DATA
 
 logger = logging.getLogger(__name__)
@@ -83,7 +83,7 @@ def read_history(state: RepairState) -> Repairs:
     return Repairs(state.is_repairing, tuple(sorted(started)))
 
 
-def begin(machine: Machine, step: BeginRepair) -> None:
+def begin(machine: Machine, part: StatePart[RepairState], step: BeginRepair) -> None:
     """Stop the member, mark its data so that no hook starts it again, and count the repair."""
     logger.warning(
         "replacing member %x: %s%s. The charm does this itself: take no action",
@@ -94,10 +94,10 @@ def begin(machine: Machine, step: BeginRepair) -> None:
     machine.service.stop()
     if step.damage.cause is not Cause.EMPTY:
         damage_file.write(machine.paths.data, step.damage)
-    now_s, known = int(time.time()), machine.store.repair.load().repairs
+    now_s, known = int(time.time()), part.load().repairs
     recent = {member_id: at_s for member_id, at_s in known.items() if now_s - at_s < WINDOW_S}
     recent.setdefault(f"{step.member_id:x}", now_s)
-    machine.store.repair.change(repairs=recent, is_repairing=True)
+    part.change(repairs=recent, is_repairing=True)
 
 
 def finish(machine: Machine, members: Maintenance, view: ClusterView, name: str) -> None:
@@ -108,7 +108,6 @@ def finish(machine: Machine, members: Maintenance, view: ClusterView, name: str)
             shutil.rmtree(copy, ignore_errors=True)
     elif copies:
         logger.warning("keeping the copies of earlier repairs: the new data is not verified")
-    machine.store.repair.change(is_repairing=False)
 
 
 def _has_same_data(members: Maintenance, view: ClusterView, name: str) -> bool:

@@ -20,7 +20,7 @@ from etcd_charm.workload.engines.interface import Engine, Supplies
 from etcd_charm.workload.engines.service import Start
 from etcd_charm.workload.machine import damage_file, host
 from etcd_charm.workload.machine.paths import USER
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import StatePart, TrialState
 from etcdwire.data_classes import frozen
 
 START_S: Final = 90.0
@@ -41,29 +41,24 @@ class Verdict:
     has_started: bool = True
 
 
-def stage(engine: Engine, supplies: Supplies, store: StateStore) -> str:
-    """Install an engine beside the current one; return its version.
+def stage(engine: Engine, supplies: Supplies, part: StatePart[TrialState]) -> None:
+    """Install an engine beside the current one.
 
     Raises:
         NeedsOperator: it cannot be installed. What was staged before is not asked for any more.
     """
     try:
-        version = engine.install(supplies)
+        engine.install(supplies)
     except NeedsOperator:
         engine.builds.unstage()
         raise
-    if (
-        store.member.load().force_alone
-    ):  # adopted data that does not start may need this very build
-        engine.builds.activate()
-    if store.trial.load().failed_build not in ("", engine.builds.staged.name):
-        store.trial.change(failed_build="", failed_attempt=0, failure="")
-    return version
+    if part.load().failed_build not in ("", engine.builds.staged.name):
+        part.change(failed_build="", failed_attempt=0, failure="")
 
 
-def read_upgrade(machine: Machine) -> Upgrade:
+def read_upgrade(machine: Machine, last: TrialState) -> Upgrade:
     """Return the current and the staged build, and how the staged one has fared."""
-    last, builds = machine.store.trial.load(), machine.engine.builds
+    builds = machine.engine.builds
     has_failed = last.failed_build == builds.staged.name
     return Upgrade(
         builds.current.name,

@@ -132,6 +132,7 @@ class ExecutorModel(WholeModel):
             (host, "stop_service", self._stop_service),
             (host, "run_beside", self._run_scratch),
             (host, "ensure_system_user", lambda *_: None),
+            (host, "has_account", lambda _: True),
             (host, "maps_replaced_code", lambda pid: pid == "1"),
             (host, "runs_from", lambda _: False),
             (listeners, "list_taken", frozenset),

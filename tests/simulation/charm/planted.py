@@ -14,6 +14,7 @@ from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.cluster.settings import load_settings
 from etcd_charm.reconcile.actions import dispatch
 from etcd_charm.reconcile.gather import JujuFacts
+from etcd_charm.reconcile.outcome import report_wrong_options
 from etcd_charm.workload.engines.interface import Wanted
 from etcd_charm.workload.key_files import KeyFiles, read_text
 from tests.simulation.charm.certified_model import CertifiedModel
@@ -42,7 +43,7 @@ class ForgetfulCharm(EtcdCharm):
         def do_nothing(**how: bool) -> str:
             if not (juju := read()).problems:
                 return str(reconcile(**how))
-            reconciler._keep(reconciler.hook._report_wrong_options(juju))
+            reconciler._keep(report_wrong_options(juju))
             return ""
 
         reconciler.observer.read_juju, reconciler.run = take_defaults, do_nothing

@@ -31,6 +31,7 @@ from etcd_charm.cluster.facts import (
     name_member,
 )
 from etcd_charm.cluster.interfaces.access_changes import AuthState
+from etcd_charm.cluster.recovery import Records
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
@@ -238,12 +239,11 @@ class FakeEngine:
     def read_followed(self) -> Followed | None:
         return self.prepared[-1].followed if self.prepared else None
 
-    def install(self, engine: str, supplies: Supplies) -> str:
+    def install(self, engine: str, supplies: Supplies) -> None:
         if self.lacks:
             raise NeedsOperator(Code.ENGINE_UNUSABLE, self.lacks)
         self.installed += 1
         self.engine = engine
-        return "0.1.0"
 
     def read_version(self, engine: str) -> str:
         return "0.1.0" if self.installed else ""
@@ -281,8 +281,8 @@ class FakeEngine:
     def finish_start(self, engine: EngineFacts) -> EngineFacts:
         return engine
 
-    def recover(self, known: object, storage: Path | None) -> None:
-        """It has no files to lose."""
+    def read_records(self, known: object, storage: Path | None) -> Records:
+        return Records()
 
     def drop_leftovers(self) -> None:
         """Nor does it leave any."""

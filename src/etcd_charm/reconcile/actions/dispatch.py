@@ -32,7 +32,7 @@ def run_action(context: ActionContext, name: str, event: ops.ActionEvent) -> Non
         event.fail(f"the etcd on this machine is {neighbour}'s: run the action there")
         return
     try:
-        context.reconciler.hook.repair()
+        context.reconciler.hook.recover()
         if event.params.get("cancel") is not True:
             _check_options(context, action.needs)
         if action.schedules_hook:
@@ -58,7 +58,7 @@ def run_job(context: ActionContext, job: Job) -> None:
     """Run a backup job that a timer or an earlier hook has started."""
     context = replace(context, needs_goal_state=False)
     try:
-        context.reconciler.hook.repair()
+        context.reconciler.hook.recover()
         settings = context.reconciler.observer.read_juju(needs_goal_state=False).settings
         with limiting_time(JOB_S + JOB_S_PER_GIB * settings.quota_bytes // 2**30):
             if job is Job.RESTORE_DRILL:

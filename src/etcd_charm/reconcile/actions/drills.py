@@ -21,7 +21,7 @@ from etcd_charm.reconcile.actions.context import (
     list_urls,
 )
 from etcd_charm.reconcile.gather import JujuFacts
-from etcd_charm.reconcile.relations.backups import find_relation, look_at_bucket
+from etcd_charm.reconcile.relations.backups import find_relation
 from etcd_charm.reconcile.relations.branches import read_branch
 from etcd_charm.reconcile.relations.drills import read_drill, write_drill
 from etcd_charm.workload.engines.interface import Wanted
@@ -39,7 +39,7 @@ logger = logging.getLogger(__name__)
 
 def run_if_due(context: ActionContext) -> None:
     juju, facts = context.observe()
-    if is_drill_due(look_at_bucket(context.charm, context.workload.archive, facts)):
+    if is_drill_due(context.reconciler.hook.observe_backups(facts)):
         _run(context, juju, facts, logger.info)
 
 

@@ -37,8 +37,8 @@ from etcd_charm.reconcile.actions.params import (
     text_field,
 )
 from etcd_charm.reconcile.goal_state import MAINTENANCE
-from etcd_charm.reconcile.loop import describe_full_disk
 from etcd_charm.reconcile.observer import make_token
+from etcd_charm.reconcile.outcome import describe_full_disk
 from etcd_charm.reconcile.relations import bags
 
 QUORUM_TRIES = 3

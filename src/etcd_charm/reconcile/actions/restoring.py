@@ -128,7 +128,8 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     obstacle = context.reconcile()
     if obstacle:
         # What cannot begin now must not begin hours later.
-        context.reconciler.hook.withdraw_restore(context.reconciler.observer.read_juju(), obstacle)
+        reconciler = context.reconciler
+        reconciler.publisher.withdraw_restore(reconciler.observer.read_juju(), obstacle)
         if not bag.get(bags.RESTORE):
             bags.write(bag, {bags.RESTORE_FAILURE: ""})
             raise ActionRefused(f"nothing was restored: {obstacle}")

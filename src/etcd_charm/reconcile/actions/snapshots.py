@@ -37,7 +37,6 @@ from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import (
     keep_archiver,
-    look_at_bucket,
 )
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
 from etcd_charm.reconcile.relations.drills import read_drill
@@ -190,7 +189,7 @@ def take_scheduled(context: ActionContext, job: Job) -> None:
     if not juju.is_leader or not juju.record.cluster_id:
         return
     if job is Job.TRIGGERED_SNAPSHOT:
-        facts = look_at_bucket(context.charm, context.workload.archive, facts)
+        facts = context.reconciler.hook.observe_backups(facts)
         if not is_trigger_due(facts):  # another snapshot came first
             return
     if facts.record.restore is not None or facts.record.rebuild is not None:

@@ -10,7 +10,7 @@ import ops
 
 from charms.etcd.v0.etcd_relations import DbMessage, ProxyMessage
 from etcd_charm.cluster.clients import ClientFacts
-from etcd_charm.cluster.conditions import Code
+from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.etcd_space import lacks_room_for_copy
 from etcd_charm.cluster.facts import (
@@ -19,26 +19,30 @@ from etcd_charm.cluster.facts import (
     MemberId,
     Rebuild,
     Refresh,
-    Restore,
     RestoreState,
     Rotation,
 )
 from etcd_charm.cluster.interfaces import consumers, rotation, tls
 from etcd_charm.cluster.interfaces.access import is_on, is_user, list_role_changes
-from etcd_charm.cluster.members import rebuild, restore
+from etcd_charm.cluster.members import rebuild, refresh, restore, standing_back
 from etcd_charm.cluster.plan import UNUSABLE
-from etcd_charm.cluster.settings import Option, Settings
-from etcd_charm.cluster.steps import AppWrites, Plan
+from etcd_charm.cluster.schedule import SOON_S
+from etcd_charm.cluster.settings import Settings
+from etcd_charm.cluster.steps import AppWrites, Plan, Waiting, WokenBy
 from etcd_charm.cluster.timing import decide_shown
 from etcd_charm.reconcile.addresses import is_reached_publicly
 from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, JujuFacts
 from etcd_charm.reconcile.relations import bags, branches, credentials
+from etcd_charm.reconcile.relations.backups import request_bucket
+from etcd_charm.reconcile.relations.client_answers import ClientAnswers
 from etcd_charm.reconcile.relations.endpoints import (
     find_only_relation,
     find_peer_relation,
     list_relations,
 )
+from etcd_charm.reconcile.relations.monitoring import Monitoring
 from etcd_charm.workload.engines.interface import Prepared
+from etcd_charm.workload.interfaces import Workload
 
 logger = logging.getLogger(__name__)
 
@@ -46,8 +50,8 @@ logger = logging.getLogger(__name__)
 class Publisher:
     """The databags, ports and secrets of one hook."""
 
-    def __init__(self, charm: ops.CharmBase) -> None:
-        self._charm = charm
+    def __init__(self, charm: ops.CharmBase, workload: Workload) -> None:
+        self._charm, self._workload = charm, workload
         self._ports: set[ops.Port] = set()
 
     @property
@@ -65,6 +69,61 @@ class Publisher:
     def _write_own(self, content: dict[str, str]) -> None:
         if relation := self._peer_relation:
             bags.write(relation.data[self._charm.unit], content)
+
+    def publish(
+        self,
+        juju: JujuFacts,
+        prepared: Prepared | None,
+        facts: Facts,
+        plan: Plan,
+        *,
+        may_grant: bool,
+    ) -> list[Waiting | None]:
+        """Write databags and this unit's records. Return what needs another hook."""
+        self.write_app(plan.app)
+        self.show_disk(facts)
+        if facts.obstacle:
+            return []  # the rest describes files that this hook could not write
+        self.keep_issued(juju)
+        if prepared is not None:
+            self.record_options(juju)
+        served = prepared.server_authority if prepared else ""
+        authorities = tls.join_authorities(served, juju.related_ca)
+        self.write_unit(juju, facts, plan, authorities)
+        self.request_certificate(juju, prepared)
+        self._workload.store.absence.note(absences=plan.absent_since_s)
+        if outlived := rebuild.find_outlived(facts):
+            self._workload.service.note_outlived(outlived)
+        if facts.is_dying:
+            return []  # Juju shows its relations as broken, although the applications stay
+        waits = [request_bucket(self._charm, facts.now_s)]
+        if standing_back.find_split(facts):
+            return waits  # clients keep their endpoints until the operator chooses a cluster
+        if self.write_consumers(juju, facts) and juju.is_leader:
+            waits.append(Waiting("making users", WokenBy.TIMER, SOON_S))
+        self.forget_consumers()
+        self.close_ports(facts)
+        clients = ClientAnswers(self._charm, self._workload.maintenance, may_grant=may_grant)
+        return [*waits, clients.serve(juju, facts)]
+
+    def show_workload(
+        self, juju: JujuFacts, prepared: Prepared | None, facts: Facts, error: Condition | None
+    ) -> tuple[Condition, ...]:
+        """Show the version and the metrics. Record and return the errors that stopped nothing."""
+        installed = self._workload.service.read_version(juju.settings.engine)
+        self._charm.unit.set_workload_version(
+            refresh.find_version_being_replaced(facts) or installed
+        )
+        found = [error]
+        if prepared is not None:
+            found += [prepared.storage_error, juju.grant_error]
+            try:
+                Monitoring(self._charm, self._workload.host).tell(juju, facts.removed_as_dead)
+            except NeedsOperator as need:
+                found.append(need.condition)
+        errors = tuple(filter(None, found))
+        self._workload.store.report.note(errors=errors)
+        return errors
 
     def write_app(self, writes: AppWrites) -> None:
         """Record the leader's decisions for all units."""
@@ -142,26 +201,24 @@ class Publisher:
         bags.write(bag, {bags.LAST_ROLES: bags.encode_lists(after)})
         bags.write(bag, {bags.AUTH_HISTORY: bags.encode_lists(clients.auth_history)})
 
-    def keep_options(self, juju: JujuFacts) -> dict[str, Option]:
-        """Record options of which none is wrong, so that a wrong one changes nothing.
-
-        Only the leader does. Return the record.
-        """
-        relation = self._peer_relation
-        if relation is None:
-            return {}
-        bag = relation.data[self._charm.app]
-        if self._charm.unit.is_leader() and not juju.problems:
+    def record_options(self, juju: JujuFacts) -> None:
+        """Record the options in use, as the fallback for a later invalid one."""
+        if (bag := self._app_bag) is not None and not juju.problems:
             bags.write(bag, {bags.OPTIONS: bags.encode_options(juju.options)})
-        return bags.decode_options(bag)
+        peers = self._peer_relation
+        record = bags.decode_options(peers.data[self._charm.app]) if peers else {}
+        self._workload.store.model.change(options=dict(juju.options), options_record=record)
 
-    def withdraw_restore(self, order: Restore, reason: str) -> None:
-        """Say that this unit gives a restore up, where its machine may not be able to remember."""
-        self._write_own({bags.RESTORE_STEP: f"{order.restore_id} {RestoreState.FAILED.value}"})
-        self.write_app(AppWrites(ends_restore=True, restore_failure=reason))
+    def withdraw_restore(self, juju: JujuFacts, reason: str) -> None:
+        """Cancel this unit's pending restore. That writes only to Juju: the disk may be full."""
+        order, local = juju.record.restore, self._workload.snapshots.read_restore()
+        is_own = order and (order.unit, order.restore_id) == (juju.unit, local.restore_id)
+        if is_own and local.state is RestoreState.READY and not local.has_swapped:
+            self._write_own({bags.RESTORE_STEP: f"{local.restore_id} {RestoreState.FAILED.value}"})
+            self.write_app(AppWrites(ends_restore=True, restore_failure=reason))
 
     def write_unit(
-        self, juju: JujuFacts, facts: Facts, plan: Plan, server_authorities: str, nonce: str
+        self, juju: JujuFacts, facts: Facts, plan: Plan, server_authorities: str
     ) -> None:
         """Show this unit to its peers."""
         relation = self._peer_relation
@@ -198,8 +255,6 @@ class Publisher:
             content[bags.ROLE] = "learner" if member.is_learner else "voter"
         elif facts.engine.data in (DataState.NEW, DataState.FOREIGN):
             content |= {bags.MEMBER_ID: "", bags.ROLE: ""}  # else others would wait for its answer
-        if nonce:
-            content[bags.NONCE] = nonce
         own = relation.data[self._charm.unit]
         bags.write(own, content)
         is_unlisted = facts.has_unlisted_data and not own.get(bags.MEMBER_ID)

@@ -40,8 +40,8 @@ from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import (
     RestoreProgress,
+    SharedState,
     StatePart,
-    StateStore,
     StorageState,
 )
 from etcd_charm.workload.machine.storage import DataDirectory
@@ -85,7 +85,7 @@ class Machine:
     """What a restore works with on this machine."""
 
     paths: Paths
-    store: StateStore
+    store: SharedState
     data: DataDirectory
     engine: Engine
     service: Service

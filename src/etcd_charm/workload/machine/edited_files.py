@@ -10,13 +10,13 @@ from pathlib import Path
 from etcd_charm.cluster.notices import Notice
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.machine.state import ReportState, StateStore
+from etcd_charm.workload.machine.state import ReportState, SharedState
 
 logger = logging.getLogger(__name__)
 
 
 @contextmanager
-def reporting_edits(paths: Paths, store: StateStore, files: Sequence[Path]) -> Iterator[None]:
+def reporting_edits(paths: Paths, store: SharedState, files: Sequence[Path]) -> Iterator[None]:
     """Run a block that may write these files."""
     before = [(file, _read(file), find_edit(paths, store.report.load(), file)) for file in files]
     try:

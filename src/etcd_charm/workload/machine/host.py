@@ -99,7 +99,7 @@ def ensure_system_user(name: str, home: Path) -> None:
 
     Every hook asks; importing charmhelpers, which draws in setuptools, costs a quarter of a hook.
     """
-    if user_exists(name) and _group_exists(name):
+    if has_account(name):
         return
     core = _load_charmhelpers("core.host")
     if not core.group_exists(name):
@@ -123,12 +123,13 @@ def user_exists(name: str) -> bool:
     return True
 
 
-def _group_exists(name: str) -> bool:
+def has_account(name: str) -> bool:
+    """Whether the machine has both a user and a group of this name."""
     try:
         grp.getgrnam(name)
     except KeyError:
         return False
-    return True
+    return user_exists(name)
 
 
 def stop_service(name: str) -> bool:

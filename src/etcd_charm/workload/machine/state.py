@@ -244,48 +244,27 @@ def _decode(text: str, defaults: Values) -> Values:
 class StatePart(Generic[_State]):
     """One mechanism's fields. `change` and `note` replace some of them, and return nothing."""
 
-    def __init__(self, store: "StateStore", kind: type[_State]) -> None:
+    def __init__(self, store: "SharedState", kind: type[_State]) -> None:
         empty: Any = kind()
         self._store, self._kind, self._defaults = store, kind, asdict(empty)
         store.defaults |= self._defaults
         # The casts make the type checker match keywords against the fields.
         self.change = cast("type[_State]", lambda **changes: store.update(changes))
-        self.note = cast("type[_State]", self._note)
+        self.note = cast("type[_State]", lambda **changes: store.note(changes))
 
     def load(self) -> _State:
         """Return the fields as the file has them."""
         values = self._store.load()
         return self._kind(**{name: values[name] for name in self._defaults})
 
-    def _note(self, **changes: object) -> None:
-        """Replace fields that a later hook can observe again, unless the disk is full.
 
-        A full disk must not keep a unit from probing the cluster, or from leaving it.
-        """
-        try:
-            self._store.update(changes)
-        except OSError as error:
-            if error.errno not in FULL_DISK:
-                raise
-
-
-class StateStore:
-    """The file and its parts. A change is on disk when its call, or its transaction, returns."""
+class SharedState:
+    """The file, and the parts that mechanisms share. A change is on disk when its call returns."""
 
     def __init__(self, path: Path) -> None:
         self.defaults: Values = {}
         self.member = StatePart(self, MemberState)
         self.storage = StatePart(self, StorageState)
-        self.addresses = StatePart(self, AddressState)
-        self.model = StatePart(self, ModelState)
-        self.certificates = StatePart(self, CertificateState)
-        self.trial = StatePart(self, TrialState)
-        self.rebuild = StatePart(self, RebuildProgress)
-        self.repair = StatePart(self, RepairState)
-        self.absence = StatePart(self, AbsenceState)
-        self.metrics = StatePart(self, MetricState)
-        self.space = StatePart(self, SpaceState)
-        self.bucket = StatePart(self, BucketState)
         self.report = StatePart(self, ReportState)
         self._path = path
         self._pending: Values | None = None
@@ -314,14 +293,28 @@ class StateStore:
         elif (values := self.load()) | changes != values:
             self.save(values | changes)
 
-    @contextmanager
-    def transaction(self) -> Iterator[None]:
-        """Change several parts in one write at the end of the block. Reads see the old values."""
-        changes = self._pending = {}
+    def note(self, changes: Values) -> None:
+        """Write what a later hook can observe again. A full disk must not stop a unit for that."""
         try:
-            yield
+            self.update(changes)
+        except OSError as error:
+            if error.errno not in FULL_DISK:
+                raise
+
+    @contextmanager
+    def collect(self) -> Iterator[Values]:
+        """Hand a block's changes to the caller, and write none. Reads see the old values."""
+        self._pending = {}
+        try:
+            yield self._pending
         finally:
             self._pending = None
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Change several parts in one write at the end of the block."""
+        with self.collect() as changes:
+            yield
         self.update(changes)
 
     def add_notice(self, notice: Notice, at_s: int = 0) -> None:
@@ -335,3 +328,20 @@ class StateStore:
         trial.unlink(missing_ok=True)
         host.write_file(trial, encode(self.load()), mode=0o600)
         trial.unlink()
+
+
+class StateStore(SharedState):
+    """All parts. Its holder hands each mechanism its own."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path)
+        self.addresses = StatePart(self, AddressState)
+        self.model = StatePart(self, ModelState)
+        self.certificates = StatePart(self, CertificateState)
+        self.trial = StatePart(self, TrialState)
+        self.rebuild = StatePart(self, RebuildProgress)
+        self.repair = StatePart(self, RepairState)
+        self.absence = StatePart(self, AbsenceState)
+        self.metrics = StatePart(self, MetricState)
+        self.space = StatePart(self, SpaceState)
+        self.bucket = StatePart(self, BucketState)

@@ -19,7 +19,7 @@ from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.notices import Notice
 from etcd_charm.workload.machine import damage_file, host
 from etcd_charm.workload.machine.paths import USER, Paths
-from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.machine.state import SharedState
 
 DATA = "data"
 COPY = ".data"
@@ -41,7 +41,7 @@ SPACE_PERCENT = 120
 class DataDirectory:
     """The data of this unit's member."""
 
-    def __init__(self, paths: Paths, memory: StateStore) -> None:
+    def __init__(self, paths: Paths, memory: SharedState) -> None:
         self._paths = paths
         self._store = memory
 
@@ -49,33 +49,24 @@ class DataDirectory:
         """Return the directory that holds the data: decided once, when there is none yet.
 
         Storage that is attached later does not take its place: an empty directory would hide a
-        member's data. The data is moved there in this unit's turn to restart; see `move`. Storage
-        of this very member that comes back under another name is taken at once.
+        member's data. The data is moved there in this unit's turn to restart; see `move`.
         """
-        home = self._store.storage.load().home
-        if home and storage is not None and Path(home) != storage and self._is_same(storage):
-            self._store.storage.change(home=str(storage), home_was_mount=storage.is_mount())
-            self._link(storage / DATA)
-            return storage
-        if home:
-            return Path(home)
-        return storage or self._paths.local
+        return Path(self._store.storage.load().home or storage or self._paths.local)
 
-    def _is_same(self, storage: Path) -> bool:
-        """Whether storage holds this machine's member, and its home of before does not."""
-        home = Path(self._store.storage.load().home)
-        return self._owns(storage) and self.has_data(storage) and not self.has_data(home)
+    def record_home(self, home: Path) -> None:
+        """Remember the directory that holds the data."""
+        self._store.storage.change(home=str(home), home_was_mount=home.is_mount())
+
+    def has_returned(self, storage: Path) -> bool:
+        """Whether storage holds this machine's member, and the recorded home does not."""
+        home = self.choose_home(storage)
+        is_own = home != storage and self._owns(storage)
+        return is_own and self.has_data(storage) and not self.has_data(home)
 
     def _owns(self, storage: Path) -> bool:
         """Whether this machine was the last that kept a member's data there."""
-        return _read_mark(storage / OWNER_FILE) == self._read_owner()
-
-    def _read_owner(self) -> str:
-        """Return this machine's random identifier, created once."""
-        file = self._paths.var / OWNER_FILE
-        if not _read_mark(file):
-            host.write_file(file, f"{uuid.uuid4()}\n", mode=0o600)
-        return _read_mark(file)
+        owner = _read_mark(self._paths.var / OWNER_FILE)
+        return bool(owner) and owner == _read_mark(storage / OWNER_FILE)
 
     def find_target(self, storage: Path | None) -> Path | None:
         """Return storage to which the data is still to be moved."""
@@ -191,7 +182,9 @@ class DataDirectory:
     def mark(self, home: Path, token: str) -> None:
         """Say whose data this is."""
         host.write_file(home / MARK_FILE, f"{token}\n", mode=0o644)
-        host.write_file(home / OWNER_FILE, f"{self._read_owner()}\n", mode=0o644)
+        if not _read_mark(owner := self._paths.var / OWNER_FILE):
+            host.write_file(owner, f"{uuid.uuid4()}\n", mode=0o600)
+        host.write_file(home / OWNER_FILE, f"{_read_mark(owner)}\n", mode=0o644)
 
     def note_outlived(self, storage: Path | None, rebuild_id: str) -> None:
         """Note a rebuild beside the data. A disk that takes no files is asked again in the next hook."""
@@ -271,7 +264,7 @@ class DataDirectory:
         data = home / DATA
         damage_file.forget(data)
         host.ensure_directory(data, mode=0o700, user=USER, group=USER)
-        self._store.storage.change(home=str(home), home_was_mount=home.is_mount())
+        self.record_home(home)
         self.mark(home, token)
         self._link(data)
         return data
@@ -303,7 +296,7 @@ class DataDirectory:
             return
         if storage is None or not self.has_data(storage):
             return
-        self._store.storage.change(home=str(storage), home_was_mount=storage.is_mount())
+        self.record_home(storage)
         self.mark(storage, read_token(storage))
         self.link(storage)
 

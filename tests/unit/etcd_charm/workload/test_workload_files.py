@@ -8,6 +8,7 @@ import subprocess
 import tarfile
 import zipfile
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,6 +17,7 @@ import yaml
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DataState
+from etcd_charm.cluster.recovery import decide_recovery
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.certificates import (
     is_usable,
@@ -28,6 +30,7 @@ from etcd_charm.workload.engines.builds import Builds, read_version
 from etcd_charm.workload.engines.interface import Addresses, Authorities, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.key_files import KeyFiles
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import FirstStart, StateStore
@@ -252,6 +255,12 @@ def test_storage_of_this_member_is_known_again_under_another_name(paths, tmp_pat
     (data.create("token", first) / "wal").touch()
     first.rename(second)
     assert data.read_state("token", None) is DataState.DETACHED
+    service = open_workload(paths).service
+    records = replace(service.read_records(None, second), lacks_account=False)
+    assert data.read_state("token", second) is DataState.DETACHED
+    assert paths.data.resolve() == first / "data"
+    (step,) = decide_recovery(records)
+    service.execute(step, None)
     assert data.read_state("token", second) is DataState.OURS
     assert paths.data.resolve() == second / "data"
 
