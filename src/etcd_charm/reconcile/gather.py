@@ -492,14 +492,6 @@ def _bags_of_authority(charm: ops.CharmBase) -> list[Mapping[str, str]]:
     return [relation.data[unit] for unit in sorted(relation.units, key=lambda unit: unit.name)]
 
 
-def _read_requests(charm: ops.CharmBase) -> tuple[str, ...]:
-    """Return the certificate requests that this unit shows."""
-    relation = find_only_relation(charm.model, CERTIFICATES)
-    if relation is None:
-        return ()
-    return tls.decode_requests(relation.data[charm.unit].get(tls.REQUESTS, ""))
-
-
 def _list_consumers(charm: ops.CharmBase, bag: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names of the users of applications that have a certificate."""
     made = bags.decode_object(bag, bags.CONSUMERS)
@@ -517,9 +509,9 @@ def _read_answer(
 ) -> tuple[tls.ServerMaterial | None, str]:
     """Return the related authority's answer to this unit, or why there is none to be used."""
     relation = find_only_relation(charm.model, CERTIFICATES)
-    requests = _read_requests(charm)
+    shown = relation.data[charm.unit].get(tls.REQUESTS, "") if relation else ""
     answer, refusal = None, ""
-    if relation is not None and requests:
+    if relation is not None and (requests := tls.decode_requests(shown)):
         bag = relation.data[relation.app]
         answer, refusal = tls.decode_signed(requests, bag), tls.decode_refusal(requests, bag)
     if answer is None:

@@ -158,7 +158,9 @@ class LocalService:
         # restart a member that has just been started.
         lasting = replace(wanted, token="")
         steady = config_files.render_files(self._paths, engine, lasting, home, config_files.STEADY)
-        self._target, error = self._data.choose_target(storage)
+        target = self._data.find_target(storage)
+        error = self._data.check_target(target) if target else None
+        self._target = None if error else target
         trusted = "" if engine.rereads_authorities else self._keys.hash_authorities()
         text = steady.config + steady.unit_file + trusted + engine.identify()
         self._fingerprint = hashlib.sha256(text.encode()).hexdigest()[:FINGERPRINT_CHARS]
@@ -247,7 +249,8 @@ class LocalService:
 
     def probe_cluster(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         wanted, known = self._wanted, self._store.addresses.load()
-        more = moves.list_more(own_url, wanted)
+        # After a power cut, systemd has started the member with the newest files.
+        more = (wanted.client_url,) if own_url and wanted else ()
         ids = frozenset((*peers.values(), known.last_known_cluster_id))
         marks = cluster_view.Marks((own_url, *more), ids)
         view = self._admin.probe(own_url, (*more, *peers, *known.last_known_endpoints), marks)

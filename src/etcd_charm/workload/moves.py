@@ -90,14 +90,6 @@ def find_clash(known: AddressState, settings: Settings) -> tuple[Problem, ...]:
     return tuple(Problem(option, reason) for option, wanted in options if wanted == port)
 
 
-def list_more(own_url: str, wanted: Wanted | None) -> tuple[str, ...]:
-    """Return where a running engine may serve clients other than where the charm has started it.
-
-    After a loss of power the machine has started it with the newest files.
-    """
-    return (wanted.client_url,) if own_url and wanted is not None else ()
-
-
 def note_places(store: StateStore, view: ClusterView, wanted: Wanted | None) -> None:
     """Remember where the member list has the clients' URLs, and where members reach this one."""
     known = store.addresses.load()

@@ -141,10 +141,6 @@ class Publisher:
             bag[bags.CLAIM] = ""
         if writes.cluster_id is not None:
             bags.write_cluster_id(bag, writes.cluster_id, int(time.time()))
-        if writes.leader is not None:
-            bags.write(bag, {bags.LEADER: writes.leader})
-        if writes.access is not None:
-            bags.write(bag, {bags.ACCESS: writes.access})
         if isinstance(writes.rotation, Rotation):
             credentials.advance_rotation(self._charm.model, bag, writes.rotation)
         elif writes.rotation is not None:
@@ -160,14 +156,17 @@ class Publisher:
             record = writes.refresh
             text = bags.encode_refresh(record) if isinstance(record, Refresh) else ""
             bags.write(bag, {bags.REFRESH: text})
-        if writes.round_trip_ms is not None:
-            text = str(writes.round_trip_ms) if writes.round_trip_ms else ""
-            bags.write(bag, {bags.ROUND_TRIP: text})
-        if writes.revision is not None:
-            bags.write(bag, {bags.REVISION: str(writes.revision)})
-        if writes.turn is not None:
-            bags.write(bag, {bags.TURN: bags.encode_turn(writes.turn)})
-        bags.write(bag, _encode_repairs(writes))
+        repair, dead, round_trip_ms = writes.access_repair, writes.dead_units, writes.round_trip_ms
+        plain = {
+            bags.LEADER: writes.leader,
+            bags.ACCESS: writes.access,
+            bags.ACCESS_REPAIR: bags.encode_access_repair(repair) if repair else None,
+            bags.TURN: bags.encode_turn(writes.turn) if writes.turn else None,
+            bags.REVISION: None if writes.revision is None else str(writes.revision),
+            bags.ROUND_TRIP: None if round_trip_ms is None else _number(round_trip_ms),
+            bags.DEAD_UNITS: None if dead is None else " ".join(sorted(dead)),
+        }
+        bags.write(bag, {key: text for key, text in plain.items() if text is not None})
 
     def recover_issued(self, issued: str) -> None:
         """Record certificates of actions that were cut short, or of units that go: they are valid."""
@@ -379,15 +378,6 @@ class Publisher:
         for port in self._ports if served else ():
             if port.protocol == "tcp" and port.port not in served:
                 self._charm.unit.close_port("tcp", port.port)
-
-
-def _encode_repairs(writes: AppWrites) -> dict[str, str]:
-    content = {}
-    if writes.access_repair is not None:
-        content[bags.ACCESS_REPAIR] = bags.encode_access_repair(writes.access_repair)
-    if writes.dead_units is not None:
-        content[bags.DEAD_UNITS] = " ".join(sorted(writes.dead_units))
-    return content
 
 
 def _describe_start(facts: Facts) -> str:

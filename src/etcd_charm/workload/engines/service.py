@@ -76,10 +76,7 @@ class Service:
 
     def count_restarts(self) -> tuple[int, bool]:
         """Return systemd's restarts, and whether the process is a minute old. Then none counts."""
-        try:
-            found = host.read_properties(self.name, "NRestarts", "ExecMainStartTimestampMonotonic")
-        except host.ProgramFailed:
-            return 0, False
+        found = _try_show(self.name, "NRestarts", "ExecMainStartTimestampMonotonic")
         began_s = int(found.get("ExecMainStartTimestampMonotonic") or "0") / 1e6
         if began_s and time.monotonic() - began_s >= STUCK_S:
             return 0, True
@@ -87,23 +84,14 @@ class Service:
 
     def has_outdated_libraries(self) -> bool:
         """Whether an update of the system has replaced code that the engine's process runs."""
-        with contextlib.suppress(host.ProgramFailed):
-            return host.maps_replaced_code(
-                host.read_properties(self.name, "MainPID").get("MainPID", "0")
-            )
-        return False
+        return host.maps_replaced_code(_try_show(self.name, "MainPID").get("MainPID", "0"))
 
     def read_start_progress(self) -> str:
         """Return what the engine says of a start that takes long, or that fails again and again.
 
         Nothing once it is ready, unless it is receiving a snapshot.
         """
-        try:
-            found = host.read_properties(
-                self.name, "ActiveState", "SubState", "StatusText", "NRestarts"
-            )
-        except host.ProgramFailed:
-            return ""
+        found = _try_show(self.name, "ActiveState", "SubState", "StatusText", "NRestarts")
         text = found.get("StatusText", "")
         if found.get("ActiveState") not in ("activating", "failed"):
             return text if text.startswith("receiving a snapshot") else ""
@@ -200,33 +188,26 @@ class Service:
 
     def _has_ended(self) -> bool:
         """Whether the engine does not run, and no start is queued."""
-        with contextlib.suppress(host.ProgramFailed):
-            found = host.read_properties(self.name, "ActiveState", "Job")
-            return found.get("ActiveState") == "inactive" and found.get("Job") == ""
-        return False
+        found = _try_show(self.name, "ActiveState", "Job")
+        return found.get("ActiveState") == "inactive" and found.get("Job") == ""
 
     def wait_loaded(self) -> bool:
         """Wait for the engine to be ready, as long as its first process is on its way there."""
         deadline_s = time.monotonic() + LOAD_WAIT_S
-        with contextlib.suppress(host.ProgramFailed):
-            while time.monotonic() < deadline_s:
-                found = host.read_properties(self.name, "ActiveState", "NRestarts")
-                if found.get("ActiveState") != "activating" or found.get("NRestarts", "0") != "0":
-                    return found.get("ActiveState") == "active"
-                time.sleep(POLL_S)
+        while time.monotonic() < deadline_s:
+            found = _try_show(self.name, "ActiveState", "NRestarts")
+            if found.get("ActiveState") != "activating" or found.get("NRestarts", "0") != "0":
+                return found.get("ActiveState") == "active"
+            time.sleep(POLL_S)
         return False
 
     def stop(self) -> None:
         """Stop the engine and do not start it at boot, nor when a mount that it waits for comes."""
-        if is_known := self.is_known():
+        state = host.read_properties(self.name, "LoadState").get("LoadState", "")
+        if is_known := state not in ("", "not-found"):
             host.disable_service(self.name)
         if self.is_running() or (is_known and not self._has_ended()):
             host.stop_service(self.name)
-
-    def is_known(self) -> bool:
-        """Whether systemd has a unit of this name."""
-        state = host.read_properties(self.name, "LoadState").get("LoadState", "")
-        return state not in ("", "not-found")
 
     def restart(self, when_stopped: Callable[[], None]) -> bool:
         """Stop and start the engine; return whether it was ready within the bounded wait."""
@@ -292,10 +273,15 @@ def is_in_service(file: Path, target: str) -> bool:
 
 def is_stopped(name: str) -> bool:
     """Whether systemd says that a unit is neither running nor about to."""
+    found = _try_show(name, "ActiveState", "Job")
+    return found.get("ActiveState") in ("inactive", "failed") and not found.get("Job")
+
+
+def _try_show(name: str, *properties: str) -> Mapping[str, str]:
+    """Return properties of a unit, or none if systemd does not answer."""
     with contextlib.suppress(host.ProgramFailed):
-        found = host.read_properties(name, "ActiveState", "Job")
-        return found.get("ActiveState") in ("inactive", "failed") and not found.get("Job")
-    return False
+        return host.read_properties(name, *properties)
+    return {}
 
 
 def keep_supervised(paths: Paths, name: str) -> None:

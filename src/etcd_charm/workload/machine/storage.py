@@ -75,22 +75,8 @@ class DataDirectory:
             return None
         return storage if self.has_data(Path(home)) else None
 
-    def choose_target(self, storage: Path | None) -> tuple[Path | None, Condition | None]:
-        """Return storage to move the data to, and why attached storage cannot take it."""
-        target = self.find_target(storage)
-        try:
-            if target is not None:
-                self.check_target(target)
-        except NeedsOperator as need:
-            return None, need.condition
-        return target, None
-
-    def check_target(self, target: Path) -> None:
-        """Refuse storage that cannot take the data, before anything stops.
-
-        Raises:
-            NeedsOperator: it is too small, takes no files, or holds data already.
-        """
+    def check_target(self, target: Path) -> Condition | None:
+        """Clear away an unfinished move, and return why the storage cannot take the data."""
         shutil.rmtree(target / COPY, ignore_errors=True)  # power was lost while it was made
         if self._store.storage.load().moving_to == str(target):
             # Power was lost before the copy counted, and the member may have served since. The storage
@@ -99,28 +85,26 @@ class DataDirectory:
                 shutil.rmtree(target / DATA, ignore_errors=True)
             self._store.storage.change(moving_to="")
         if self.has_data(target):
-            raise NeedsOperator(
-                Code.STORAGE_NOT_EMPTY,
-                "the attached storage holds data already, and this unit has its own",
+            return Code.STORAGE_NOT_EMPTY.report(
+                "the attached storage holds data already, and this unit has its own"
             )
         source = Path(self._store.storage.load().home) / DATA
         size = sum(path.stat().st_size for path in source.rglob("*") if path.is_file())
         needed = size * SPACE_PERCENT // 100
         free = shutil.disk_usage(target).free
         if free < needed:
-            raise NeedsOperator(
-                Code.STORAGE_TOO_SMALL,
+            return Code.STORAGE_TOO_SMALL.report(
                 f"the attached storage has {free >> 20} MiB free and the data needs "
-                f"{needed >> 20} MiB",
+                f"{needed >> 20} MiB"
             )
         try:
             host.ensure_directory(target / COPY, mode=0o700, user=USER, group=USER)
             (target / COPY).rmdir()
         except OSError as error:
-            raise NeedsOperator(
-                Code.STORAGE_UNUSABLE,
-                f"the attached storage takes no files of the user {USER}: {error.strerror}",
-            ) from error
+            return Code.STORAGE_UNUSABLE.report(
+                f"the attached storage takes no files of the user {USER}: {error.strerror}"
+            )
+        return None
 
     def move(self, target: Path) -> None:
         """Copy a stopped engine's data to storage, compare, and live there from now on.

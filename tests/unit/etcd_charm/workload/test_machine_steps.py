@@ -274,10 +274,9 @@ def test_only_an_own_copy_is_deleted_from_storage_before_a_second_try(machine, t
         (storage / OWNER_FILE).write_text("another machine\n")
     StateStore(machine.paths.memory).storage.change(moving_to=str(storage))
     if is_ours:
-        machine.data.check_target(storage)
+        assert machine.data.check_target(storage) is None
     else:
-        with pytest.raises(NeedsOperator, match="holds data already"):
-            machine.data.check_target(storage)
+        assert "holds data already" in str(machine.data.check_target(storage))
     assert (storage / "data/wal").exists() != is_ours
 
 

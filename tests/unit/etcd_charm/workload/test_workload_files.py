@@ -204,7 +204,7 @@ def test_data_moves_to_storage_that_comes_later_and_the_copy_stays_until_it_is_d
     late = tmp_path / "storage"
     late.mkdir()
     assert data.find_target(late) == late
-    data.check_target(late)
+    assert data.check_target(late) is None
     assert data.read_disk(late).is_local
     data.move(late)
     assert not data.read_disk(late).is_local
@@ -234,8 +234,7 @@ def test_storage_that_holds_something_is_not_overwritten(paths, tmp_path):
     late = tmp_path / "storage"
     (late / "data").mkdir(parents=True)
     (late / "data/other").touch()
-    with pytest.raises(NeedsOperator, match="holds data already"):
-        data.check_target(late)
+    assert "holds data already" in str(data.check_target(late))
 
 
 def test_an_empty_mount_point_is_not_an_empty_member(paths, tmp_path):
@@ -402,8 +401,9 @@ def test_storage_that_is_too_small_is_told_the_size_with_its_reserve(paths, tmp_
     with (data.create("token", None) / "wal").open("wb") as file:
         file.truncate(100 << 20)
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=110 << 20))
-    with pytest.raises(NeedsOperator, match="has 110 MiB free and the data needs 120 MiB"):
+    assert "has 110 MiB free and the data needs 120 MiB" in str(
         data.check_target(tmp_path / "storage")
+    )
 
 
 def test_a_request_whose_key_is_lost_is_made_again(paths, authorities):
