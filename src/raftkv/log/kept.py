@@ -20,6 +20,7 @@ from threading import Thread
 from typing import BinaryIO, Final
 
 from raftkv.disk_answers import free_bytes, says_full
+from raftkv.freeing import delete_gradually
 from raftkv.log import limits
 from raftkv.log.record import (
     PREFIX_BYTES,
@@ -112,7 +113,7 @@ def _delete_in_background(paths: Iterable[Path]) -> None:
 def _delete(paths: list[Path]) -> None:
     for path in paths:
         try:
-            path.unlink(missing_ok=True)
+            delete_gradually(path)
         except OSError as error:
             _LOG.warning("%s cannot be deleted: %s", path, error)
 

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from raftkv.freeing import delete_gradually
+
 
 def end_in_background(end: Callable[[], object]) -> None:
     """Run ``end``, which closes or removes large files, while the running loop goes on."""
@@ -15,4 +17,4 @@ def end_in_background(end: Callable[[], object]) -> None:
 
 def remove(path: Path) -> None:
     """Remove a large file, if it is there."""
-    end_in_background(partial(path.unlink, missing_ok=True))
+    end_in_background(partial(delete_gradually, path))
