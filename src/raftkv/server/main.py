@@ -127,7 +127,7 @@ class _Daemon:
         self._groups: list[Connections] = []
         self._listeners: list[Listener] = []
         self._stopped = asyncio.Event()
-        self._is_stopping = False
+        self._is_stopping = self._is_behind = False
         self._audit_log: AuditLog | None = None
         self._workers: Workers | None = None
         self._progress = StartProgress()
@@ -187,7 +187,7 @@ class _Daemon:
         if config.force_new_cluster:
             force(opened, contexts.dial, moved)
         elif is_restart:
-            check_restart(config, opened, contexts.dial, moved)
+            self._is_behind = check_restart(config, opened, contexts.dial, moved)
         return opened, contexts, bound, known
 
     async def _serve(
@@ -222,12 +222,16 @@ class _Daemon:
             self._start_workers(planes, contexts)
         self._peers.use(contexts.peer_guard, contexts.members)
         self._contexts = contexts
+        await self._listen("peer", "metrics")
         if opened.member_id not in member.driver.membership.members:
             # It joins: until it has caught up it would call an empty store the cluster's.
-            await self._listen("peer", "metrics")
             member.readiness.announce = self._admit_clients
+        elif self._is_behind:
+            for listener in self._client_listeners():
+                listener.queue_connections()
+            self._opening = loop.create_task(self._open_after_catch_up())
         else:
-            await self._listen("peer", "metrics", "client")
+            await self._listen("client")
         self._reloader.watch(loop, self._use)
         _LOG.info(
             "starting member %x %r in cluster %x",
@@ -271,6 +275,13 @@ class _Daemon:
         except ConfigError as error:
             self._stop_now(str(error), 1)
         log_ready()
+
+    async def _open_after_catch_up(self) -> None:
+        """Until a connection is accepted, gRPC clients send their requests to the other members."""
+        member, election_s = self._member, self._config.election_ms / 1000
+        await member.readiness.wait_for_catch_up(election_s, lambda: member.store.space.is_full)
+        if not self._is_stopping:
+            await self._listen("client")
 
     def _client_planes(self, member: LocalMember) -> Planes:
         """What serves clients' plain HTTP."""

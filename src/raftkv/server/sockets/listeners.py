@@ -78,6 +78,13 @@ class Listener:
             raise _refusal(self.bound.url, error) from None
         _LOG.info("listening for %s on %s", self.plane, self.bound.urls)
 
+    def queue_connections(self) -> None:
+        """Let clients connect. They wait in the kernel's backlog until ``serve``."""
+        try:
+            self.bound.socket.listen(BACKLOG)
+        except OSError as error:
+            raise _refusal(self.bound.url, error) from None
+
     def use(self, context: ssl.SSLContext | None) -> None:
         """Go on with this context; who is connected stays."""
         if self._handshakes is not None and context is not None and self.bound.url.is_tls:

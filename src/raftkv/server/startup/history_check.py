@@ -121,15 +121,22 @@ def _hear(listener: socket.socket, tls: ssl.SSLContext | None) -> dict[str, obje
 
 def check_restart(
     config: Config, opened: Opened, context: ssl.SSLContext | None, moved: UrlsByName
-) -> None:
+) -> bool:
     """Before a member goes on from its directory: it must be its own, and not an old copy.
+
+    Returns whether a leader has gone on without this member.
 
     Raises:
         ConfigError: it is another member's, or the leader remembers more.
     """
     membership = read_membership(opened.boot)
     _check_own(config, opened, membership)
-    _check_not_older(opened, membership, context, moved)
+    others = [m for m in membership.members.values() if m.member_id != opened.member_id]
+    answers = _ask((add_urls(m, moved) for m in others), context)
+    answers = [one for one in answers if one.answer.cluster_id == opened.cluster_id]
+    last = max(opened.boot.log_start + len(opened.boot.entries), opened.boot.applied)
+    _check_not_older(opened, last, answers)
+    return any(match > last for one in answers for match in one.answer.match_indexes.values())
 
 
 def _check_own(config: Config, opened: Opened, membership: Membership) -> None:
@@ -159,16 +166,11 @@ def _check_own(config: Config, opened: Opened, membership: Membership) -> None:
         )  # fmt: skip
 
 
-def _check_not_older(
-    opened: Opened, membership: Membership, context: ssl.SSLContext | None, moved: UrlsByName
-) -> None:
+def _check_not_older(opened: Opened, last: int, answers: Iterable[_Asked]) -> None:
     """The log must hold everything that this member acknowledged."""
-    boot = opened.boot
-    others = [m for m in membership.members.values() if m.member_id != opened.member_id]
-    last = boot.log_start + len(boot.entries)
-    for asked in _ask((add_urls(m, moved) for m in others), context):
+    for asked in answers:
         match = asked.answer.match_indexes.get(opened.member_id, 0)
-        if asked.answer.cluster_id == opened.cluster_id and match > max(last, boot.applied):
+        if match > last:
             raise NeedsRepairError(
                 Reason.OUTDATED,
                 f"this disk ends at index {last}, but member {opened.member_id:x} acknowledged "

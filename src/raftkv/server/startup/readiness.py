@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable
@@ -14,6 +15,9 @@ from raftkv.replica.effects import Rejected
 from raftkv.values import NO_MEMBER, Member, MembershipChange, MembershipChangeKind
 
 PUBLISH_RETRY_S: Final = 1.0
+CATCH_UP_WAIT_MAX_S: Final = 30.0
+"""After this, operators need the status of a member more than its clients need to avoid it."""
+CATCH_UP_POLL_S: Final = 0.02
 _LOG: Final = logging.getLogger("raftkv")
 
 
@@ -43,6 +47,15 @@ class Readiness:
         elif not (self.is_ready or self._is_reading or me.wants_vote):
             self._is_reading = True
             self.consensus.read(self)
+
+    async def wait_for_catch_up(self, election_s: float, is_disk_full: Callable[[], bool]) -> None:
+        """Return when the member is ready, or when it is unlikely to be ready soon."""
+        began_s = time.monotonic()
+        while not (self.is_ready or is_disk_full()):
+            has_leader = self.consensus.leader_id != NO_MEMBER
+            if time.monotonic() - began_s > (CATCH_UP_WAIT_MAX_S if has_leader else election_s):
+                return
+            await asyncio.sleep(CATCH_UP_POLL_S)
 
     def describe_wait(self) -> str:
         """Say what the member waits for; empty once it is ready."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 import signal
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -62,6 +64,26 @@ def incoming(cluster: Cluster, member: Process) -> list[Path]:
 
 def received_bytes(cluster: Cluster, member: Process) -> int:
     return sum(path.stat().st_size for path in incoming(cluster, member))
+
+
+def test_a_restarted_member_takes_clients_once_it_has_caught_up(tmp_path):
+    with one_behind(tmp_path, 4, MIB) as (cluster, behind):
+        with cluster.client(cluster.endpoints[:1]) as client:
+            revision = client.status().revision
+        behind.start()
+        wait_for(lambda: received_bytes(cluster, behind), 30, "the snapshot is under way")
+        with urlopen(f"{behind.client_url}/v3/maintenance/status", b"{}", timeout=60) as answer:
+            assert int(json.load(answer)["header"]["revision"]) == revision
+
+
+def test_a_restarted_member_takes_clients_when_it_loses_its_leader(tmp_path):
+    with one_behind(tmp_path, 4, MIB // 4) as (cluster, behind):
+        behind.start()
+        wait_for(lambda: received_bytes(cluster, behind), 30, "the snapshot is under way")
+        for other in cluster.members[:2]:
+            other.kill()
+        with urlopen(f"{behind.client_url}/v3/maintenance/status", b"{}", timeout=15) as answer:
+            assert "leader" not in json.load(answer)
 
 
 def test_a_snapshot_goes_to_the_address_that_answers(tmp_path: Path) -> None:
