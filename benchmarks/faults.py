@@ -25,6 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks import deployed  # noqa: E402
+from benchmarks.causes import CauseMeter, Causes  # noqa: E402
 from benchmarks.everyday import describe_load  # noqa: E402
 from benchmarks.side_by_side import ENGINES, FLAGS, describe_run  # noqa: E402
 from etcdwire import messages as m  # noqa: E402
@@ -129,6 +130,7 @@ class Result(NamedTuple):
     p99_ms: float
     failed: int
     elections: int
+    causes: Causes
 
 
 def make_command(one: Round, kind: str, callers: int = 1) -> list[str]:
@@ -181,13 +183,14 @@ def measure(engine: str, fault: Fault, keys: int, seconds: float) -> Result:
     ):
         command, pipe = make_command(one, "paced"), subprocess.PIPE
         act = fault.prepare(one)
-        term = one.root.status().raft_term
+        term, meter = one.root.status().raft_term, CauseMeter(one.cluster.members[LEADER])
         with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as client:
             if client.stdout is None or not client.stdout.readline():
                 sys.exit("bench: the client did not start")
             act()
             found = json.loads(client.communicate()[0].removeprefix("RESULT "))
-        return Result(found["p99_us"] / 1000, found["failed"], one.root.status().raft_term - term)
+        causes, elections = meter.read(), one.root.status().raft_term - term
+        return Result(found["p99_us"] / 1000, found["failed"], elections, causes)
 
 
 def compare(fault: Fault, keys: int, seconds: float, rounds: int) -> str:
@@ -198,9 +201,12 @@ def compare(fault: Fault, keys: int, seconds: float, rounds: int) -> str:
     cells = [fault.text.format(leases=keys // KEYS_PER_LEASE, callers=keys // KEYS_PER_CALLER)]
     for own in found.values():
         times = [one.p99_ms for one in own]
-        cells.append(f"{statistics.median(times):,.0f} ({min(times):,.0f} to {max(times):,.0f})")
+        spread = f" ({min(times):,.0f} to {max(times):,.0f})" if rounds > 1 else ""
+        cells.append(f"{statistics.median(times):,.0f}{spread}")
     cells.append(" / ".join(str(sum(one.failed for one in own)) for own in found.values()))
     cells.append(" / ".join(str(sum(one.elections for one in own)) for own in found.values()))
+    causes = zip(*(one.causes for one in found["raftkv"]), strict=True)
+    cells += [f"{statistics.median(cause):,.0f}" for cause in causes]
     return f"| {' | '.join(cells)} |"
 
 
@@ -217,8 +223,8 @@ def main() -> None:
     if a.keys < KEYS_PER_CALLER or a.rounds < 1:
         parser.error(f"give at least {KEYS_PER_CALLER} keys and one round")
     rows = [
-        "| meanwhile | etcd, ms | raftkvd, ms | failed requests, etcd / raftkvd | elections |",
-        "|---|---|---|---|---|",
+        "| meanwhile | etcd, ms | raftkvd, ms | failed | elections | lag, ms | sync, ms | CPU, % |",
+        "|---|---|---|---|---|---|---|---|",
     ]
     print(*rows, sep="\n")
     for name in a.faults.split(","):
@@ -229,7 +235,9 @@ def main() -> None:
         "as deployed. One Go client knows all three, and sends 100 puts and 100 gets a second on a fixed "
         f"schedule. The table has the worse p99 of the two: the median and range of {a.rounds} alternated "
         f"rounds. A round takes {a.seconds:g} s, or until its operation ends. A failed request counts as "
-        f"5 s. {describe_load()}"
+        "5 s, and pairs are etcd / raftkvd. "
+        "The last three columns explain raftkvd's figure: the longest lag of the leader's event loop, "
+        f"an upper bound of its slowest log sync, and the use of all cores. {describe_load()}"
     )
     if not a.no_table:
         path = ROOT / "benchmarks/results/faults.md"
