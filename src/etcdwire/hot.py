@@ -248,7 +248,8 @@ def encode_tombstone(key: bytes, mod_revision: int) -> bytes:
 def encode_tombstones(keys: list[bytes], mod_revision: int) -> list[bytes]:
     """The same for the keys that one revision deletes."""
     tail = b"\x18" + encode_varint(mod_revision)
-    return [b"\x0a%b%b%b" % (encode_varint(len(key)), key, tail) for key in keys]
+    heads = {size: b"\x0a" + encode_varint(size) for size in set(map(len, keys))}
+    return [heads[len(key)] + key + tail for key in keys]
 
 
 def encode_field(tag: bytes, payload: bytes) -> bytes:

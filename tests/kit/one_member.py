@@ -175,6 +175,10 @@ class OneMember:
     def replicated(self) -> ReplicatedState:
         return self.machine.state
 
+    @property
+    def local(self):
+        return self.machine.local
+
     @cached_property
     def scheduler(self) -> Scheduler:
         return Scheduler(self.call_later, self.turns, self.catch_ups, self, self, self)

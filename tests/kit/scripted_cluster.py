@@ -168,6 +168,10 @@ class ScriptedCluster:
         for _ in range(int(times)):
             self._step(int(number), Tick())
 
+    def do_signal(self, number):
+        messages = self._replica(int(number)).signal_life()
+        self.queue += [(int(number), to, message) for to, message in messages]
+
     def do_campaign(self, number: str) -> None:
         replica = self._replica(int(number))
         for _ in range(3 * self.settings.election_ticks):

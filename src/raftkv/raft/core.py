@@ -161,6 +161,14 @@ class RaftCore:
             state.note_congestion()
             state.outputs.send(sender, AppendReply(Term(state.term), Index(0)))
 
+    def signal_life(self) -> None:
+        """Tell the leader or the followers that this member lives, although it takes no input."""
+        state, role = self.state, self.role
+        if type(role) is Leader:
+            role.signal_life()
+        elif state.leader_id != NO_MEMBER:
+            state.outputs.send(state.leader_id, AppendReply(Term(state.term), Index(0)))
+
     def forget_leader(self) -> None:
         """Neither lead nor follow a leader."""
         self._follow(self.state.term, NO_MEMBER)

@@ -21,6 +21,7 @@ from raftkv.raft.messages import (
     LeaseAsk,
     LeaseReply,
     Mark,
+    Message,
     ReadIndex,
     ReadIndexReply,
     RowsMark,
@@ -267,6 +268,13 @@ class Replica:
         if outputs.install is not None:
             self._effects.install_snapshot = InstallSnapshot(*outputs.install)
             outputs.install = None
+
+    def signal_life(self) -> list[tuple[MemberId, Message]]:
+        """Return messages that prevent an election. It may be called while an entry is applied."""
+        self._core.signal_life()
+        outputs = self._core.state.outputs
+        messages, outputs.messages = outputs.messages, []
+        return messages
 
     def abandon_proposals(self) -> Rejected:
         """Who still waits for a command when this member stops: the others may yet apply it."""

@@ -13,6 +13,7 @@ from raftkv.api.admission import Mode
 from raftkv.api.interfaces import Admission, Backend, Consensus
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.effects import Rejected
+from raftkv.replica.state.local import LocalState
 from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
 
@@ -34,6 +35,7 @@ class Target:
     loop: asyncio.AbstractEventLoop
     consensus: Consensus
     replicated: ReplicatedState
+    local: LocalState
     backend: Backend
     admission: Admission
     name: str

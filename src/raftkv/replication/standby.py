@@ -17,6 +17,7 @@ from raftkv.api.v3.standby import NOT_HERE
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import (
+    COPY_INCOMPLETE,
     HOLDS_DATA,
     Phase,
     StandbyCommand,
@@ -110,7 +111,7 @@ class Standby:
     def await_copy(self) -> None:
         """Refuse reads until a copy begins. Call it after each step: whatever is applied ends that."""
         if self.role.is_beginning:
-            self._target.replicated.await_copy()
+            self._target.local.store_host.refusal = COPY_INCOMPLETE
 
     def stop(self) -> None:
         """Stop the tasks."""

@@ -24,6 +24,7 @@ from raftkv.api.turns import Turns
 from raftkv.api.wiring import Api, build_api
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.replica.members.levels import MARKED_STOPS
+from raftkv.replica.state.local import LocalState
 from raftkv.replica.state.machine import Machine
 from raftkv.replication.proposals import Target
 from raftkv.replication.role import StandbyRole
@@ -77,6 +78,7 @@ class LocalMember:
     """What the daemon starts, connects to its sockets, and stops. No part refers back to it."""
 
     driver: Driver
+    local: LocalState
     store: MemberStore
     peers: Peers
     standby: Standby
@@ -101,7 +103,7 @@ class LocalMember:
         # A copy over the log may reach the database next.
         if remedy == _OVERWRITTEN_REMEDY or reason.endswith(OVERWRITTEN):
             refusal = RequestError(Code.FAILED_PRECONDITION, f"raftkv: {reason}")
-            self.api.dispatcher.state.kv.refusal = refusal
+            self.local.store_host.refusal = refusal
         _LOG.error("%s. %s", reason, remedy)
         self.tasks.keep_only(self.driver.tick, self.driver.check_disk_space, self.systemd.update)
         self.recorder.may_write = False
@@ -155,7 +157,7 @@ def build_member(
     role = StandbyRole(driver, state, config.follow.endpoints)
     admission = WriteAdmission(store, quota, role, readiness, config.quota_bytes)
     standby = Standby(
-        Target(loop, driver, state, store, admission, config.name, _make_id), config.follow,
+        Target(loop, driver, state, local, store, admission, config.name, _make_id), config.follow,
         folder / SPOOL_PREFIX, partial(is_disk_full, peers), partial(peers.list_below, MARKED_STOPS),
     )
     recorder = Recorder(driver, state, local, metrics, admission, peers, scheduler, folder / SAMPLES_FILE)
@@ -193,7 +195,7 @@ def build_member(
         (max(config.progress_ms, beat_ms), api.watch.notify_progress),
     ))
     threads = hashing, reading, searching, polling, writing
-    return LocalMember(driver, store, peers, standby, api, readiness, recorder, scheduler, threads, tasks, systemd)
+    return LocalMember(driver, local, store, peers, standby, api, readiness, recorder, scheduler, threads, tasks, systemd)
 # fmt: on
 
 

@@ -7,6 +7,8 @@ RECENT_CHANGES = 1024
 """Changes that are remembered, to tell whether a kept answer is still true."""
 CHANGES_PER_REVISION = 1 << 20
 """What the place within a revision can count in a row id; see ``mvcc``. Never larger."""
+PROGRESS_KEYS = 2000
+"""A large change reports progress after this many keys, which take a few milliseconds."""
 BLOCK_KEYS = 512
 """Of the order of keys: an insert into a block takes less than a microsecond."""
 RELEASED_ROWS = 5000

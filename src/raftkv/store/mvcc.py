@@ -17,6 +17,7 @@ from etcdwire.errors import COMPACTED, FUTURE_REVISION, RequestError
 from etcdwire.hot import encode_key_value, encode_tombstone, encode_tombstones, join_key_value
 from raftkv.store import limits
 from raftkv.store.compactor import Compactor
+from raftkv.store.host import StoreHost
 from raftkv.store.index import Count, KeyIndex, bounds_of, last_row_id
 from raftkv.store.interfaces import Attachments, NoLeases, ReadView
 from raftkv.store.key_log import KeyLog
@@ -61,8 +62,14 @@ class KeyValueStore:
         """Changes since the owner last took them, in order."""
         self.recent: deque[tuple[int, bytes]] = deque(maxlen=limits.RECENT_CHANGES)
         """(revision, key) of the last changes."""
-        self.refusal: RequestError | None = None
-        """While set, ``begin``, ``put_and_commit`` and ``check_revision`` raise it."""
+        self.incomplete: RequestError | None = None
+        """Set on all members while a standby is being filled."""
+        self.host = StoreHost()
+
+    @property
+    def refusal(self) -> RequestError | None:
+        """Why the keys cannot be used. ``begin`` and ``check_revision`` raise it."""
+        return self.host.refusal or self.incomplete
 
     @classmethod
     def load(
@@ -137,8 +144,8 @@ class KeyValueStore:
 
     def put_and_commit(self, key: bytes, key_field: bytes, value: bytes) -> Change:
         """Write a key without a lease in its own revision, from the result of ``split_put``."""
-        if self.refusal is not None:
-            raise self.refusal.copy()
+        if self.incomplete is not None:
+            raise self.incomplete.copy()
         main = self.revision + 1
         row_id = main << _SHIFT
         origin, previous = self.index.add_put(key, row_id, main)
@@ -168,7 +175,7 @@ class KeyValueStore:
     def delete_range(self, key: bytes, range_end: bytes) -> list[Change]:
         """Delete the live keys of a range, in key order."""
         if range_end:
-            return self._delete(*self.index.page(key, range_end, 0, REVISION_END)[:2])
+            return self._delete_pages(key, range_end)
         previous = self.index.find(key)
         if not previous:
             return []
@@ -182,13 +189,25 @@ class KeyValueStore:
         self.changes.append(_new(Change, (row_id, key, row, previous)))
         return self.changes[-1:]
 
+    def _delete_pages(self, key: bytes, range_end: bytes) -> list[Change]:
+        deleted: list[Change] = []
+        while True:
+            keys, previous, rest = self.index.page(key, range_end, 0, limits.PROGRESS_KEYS)
+            deleted += self._delete(keys, previous)
+            if rest is None:
+                return deleted
+            key = rest
+            self.host.on_progress()
+
     def delete_keys(self, keys: list[bytes]) -> list[Change]:
         """Delete those of the keys that exist."""
-        found = {key: row_id for key in keys if (row_id := self.index.find(key))}
-        return self._delete(list(found), list(found.values()))
+        deleted: list[Change] = []
+        for some in self.host.split(keys):
+            found = {key: row_id for key in some if (row_id := self.index.find(key))}
+            deleted += self._delete(list(found), list(found.values()))
+        return deleted
 
     def _delete(self, keys: list[bytes], previous: list[int]) -> list[Change]:
-        """Delete in bulk: a range can have a million keys, and blocks the event loop."""
         row_ids: list[int] = []
         rows: list[bytes] = []
         while len(row_ids) < len(keys):

@@ -231,7 +231,8 @@ def apply_delete(store: KeyValueStore, request: DeleteRangeRequest) -> bytes:
         return b""
     parts = [b"\x10" + encode_varint(len(deleted))]
     if request.prev_kv:
-        parts += [encode_field(b"\x1a", store.rows.get(change.previous_id)) for change in deleted]
+        for some in store.host.split(deleted):
+            parts += [encode_field(b"\x1a", store.rows.get(one.previous_id)) for one in some]
     return b"".join(parts)
 
 

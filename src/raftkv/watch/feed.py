@@ -31,9 +31,11 @@ class Feed:
         for change in changes:
             self._open_bytes += len(change.row)
         self._last = revision
+        if self._size_bytes + self._open_bytes >= limits.FEED_BYTES:
+            return False
         if self._open_bytes >= limits.PIECE_BYTES:
             self._close()
-        return self._size_bytes < limits.FEED_BYTES
+        return True
 
     def _close(self) -> None:
         rows = [(change.row_id, change.row) for change in self._open]

@@ -47,6 +47,9 @@ from raftkv.raft.roles.progress import Progress, ProgressState, find_successor
 from raftkv.raft.roles.read_index import ReadRequest, ReadRounds
 from raftkv.values import NO_MEMBER, Entry, EntryKind, Index, MemberId, Term
 
+CATCH_UP_STEP_BYTES: Final = 512 << 10
+"""A follower that is behind gets one message of at least this size in a step, not a whole window."""
+
 
 class Leader:
     """The role of the one member that appends in this term."""
@@ -163,6 +166,14 @@ class Leader:
         if successor != NO_MEMBER:
             state.outputs.send(successor, TimeoutNow(Term(state.term)))
         return True
+
+    def signal_life(self) -> None:
+        """Send heartbeats and the commit index, so that the followers apply at the same time."""
+        self._send_heartbeats()
+        commit = self._state.log.commit
+        for follower, progress in self.progress.items():
+            if progress.state is ProgressState.REPLICATE and progress.sent_commit < commit:
+                self._send_append(follower, progress, may_be_empty=True)
 
     def _send_heartbeats(self) -> None:
         state = self._state
@@ -334,6 +345,8 @@ class Leader:
                 shared = self._send_append(follower, progress, shared=shared)
                 if shared is None:
                     break
+                if progress.next <= commit and shared.size_bytes >= CATCH_UP_STEP_BYTES:
+                    break  # no client waits for these entries: the next step goes on
             if progress.sent_commit >= commit or progress.state is not ProgressState.REPLICATE:
                 continue
             usable = min(progress.match, commit)

@@ -17,6 +17,7 @@ class LocalState:
     """One member's watchers, tokens, counters and caches. It outlives an installed snapshot."""
 
     def __init__(self, state: ReplicatedState) -> None:
+        self.store_host = state.kv.host
         self.tokens = SimpleTokens()
         self.hub = WatchHub(state.read_row)
         self.must_end_watches = False

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Final
 from zlib import crc32
 
@@ -138,7 +138,8 @@ class Machine:
     def _use_store(self, kv: KeyValueStore, *, is_anew: bool) -> None:
         """Replace the v3 store, and drop everything that refers to its revisions."""
         self.lessor = self.state.lessor
-        kv.leases = self.lessor
+        kv.leases, kv.host = self.lessor, self.local.store_host
+        kv.host.refusal = None
         self.state.kv = kv
         self.local.feed, self.local.scrub = None, (Index(0), 0)
         self.unflushed.rows, self.unflushed.is_anew = [], is_anew
@@ -153,8 +154,7 @@ class Machine:
     ) -> Sequence[object]:
         """Apply one batch (see ``StateMachine.apply``)."""
         self._index, self._term, self._is_answered = index, term, is_answered
-        if self.state.kv.refusal is not None:
-            self.state.update_guards()  # undo ``await_copy``: all members must take the same path
+        self.local.store_host.refusal = None  # all members must take the same path
         apply = self._apply_guarded if self.state.is_guarded else self._apply_one
         return [apply(command) for command in commands]
 
@@ -311,7 +311,7 @@ class Machine:
     def _publish(self, revision: int) -> None:
         changes = self.state.kv.changes
         if changes:
-            for change in changes:
+            for change in self._visit(changes):
                 self.chain = crc32(change.row, self.chain)
             self.unflushed.rows.extend(changes)
             self.state.kv.changes = []
@@ -320,11 +320,17 @@ class Machine:
             if main_revision(changes[0].row_id) == revision:
                 self._announce(changes, revision)
             else:  # one request, too large for one revision
-                for part, found in groupby(changes, lambda change: main_revision(change.row_id)):
+                for part, found in groupby(self._visit(changes), _revision_of):
                     self._announce(list(found), part)
 
+    def _visit(self, changes: Sequence[Change]) -> Iterable[Change]:
+        """Iterate, and report progress if there are many."""
+        if len(changes) == 1:
+            return changes
+        return chain.from_iterable(self.local.store_host.split(changes))
+
     def _announce(self, changes: Sequence[Change], revision: int) -> None:
-        self.local.hub.notify(changes, revision)
+        self.local.hub.notify(self._visit(changes), revision)
         if self.local.feed is not None and not self.local.feed.add(changes, revision):
             self.local.feed = None
 
@@ -477,6 +483,10 @@ class Machine:
         self.state.kv.begin()
         self.state.kv.delete_keys(keys)
         self._publish(self.state.kv.commit())
+
+
+def _revision_of(change: Change) -> int:
+    return main_revision(change.row_id)
 
 
 def _inner_kind(command: bytes) -> int:

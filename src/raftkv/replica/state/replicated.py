@@ -34,11 +34,7 @@ class ReplicatedState:
     def update_guards(self) -> None:
         """Derive from auth, alarms and the standby phase what is refused and whether leases expire."""
         phase, has_auth = self.standby.phase, self.auth.enabled or self.v2_auth.enabled
-        self.kv.refusal = COPY_INCOMPLETE if phase == Phase.COPYING else None
+        self.kv.incomplete = COPY_INCOMPLETE if phase == Phase.COPYING else None
         self.lessor.is_frozen = phase != Phase.PRIMARY
         self.lessor.is_held = self.alarms.is_stopped
         self.is_guarded = has_auth or bool(self.alarms.active) or phase != Phase.PRIMARY
-
-    def await_copy(self) -> None:
-        """Refuse reads on this member until the next entry, because a standby's copy is due."""
-        self.kv.refusal, self.is_guarded = COPY_INCOMPLETE, True

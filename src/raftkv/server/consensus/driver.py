@@ -93,6 +93,7 @@ class Driver(Consensus):
         self._parked: deque[tuple[float, bytes, ResultWaiter]] = deque()
         """Proposals that wait for a leader, with their deadlines."""
         self._last_persisted = 0
+        self._signal_due_s = 0.0
         self._is_scheduled = False
         self._is_stopping = False
         if config.follow.endpoints:
@@ -111,6 +112,7 @@ class Driver(Consensus):
         self._store, self._peers, self._standby = store, peers, standby
         self._subscribers, self._auditor = subscribers, auditor
         self._on_first_leader = on_first_leader
+        self._machine.local.store_host.on_progress = self._signal_life
 
     @property
     def term(self) -> Term:
@@ -286,6 +288,13 @@ class Driver(Consensus):
         finally:
             outbox.flush()
         self.metrics.note_turn(time.monotonic() - began)
+
+    def _signal_life(self) -> None:
+        """A large change blocks the loop and its ticks. Every member has the same work to do."""
+        now_s = time.monotonic()
+        if now_s >= self._signal_due_s and not (self._is_stopping or self._store.watch.change):
+            self._signal_due_s = now_s + self.config.heartbeat_ms / 1000
+            self._peers.send(self._replica.signal_life())
 
     def _take_inputs(self) -> list[Input]:
         inputs, self._inputs = self._inputs, []

@@ -16,7 +16,6 @@ from etcdwire import messages as m
 from etcdwire.http import grpc
 from etcdwire.protobuf import encode
 from kvclient import Client, RequestError
-from tests.kit.disks import ram_disk
 from tests.kit.servers import Cluster, Process
 from tests.kit.standstill import Standstill
 from tests.kit.writer import TimedWriter
@@ -28,7 +27,7 @@ PER_TXN = 128
 LARGE_VALUES = 2000
 LARGE_BYTES = 200 << 10
 LAG_MAX_S = 0.02
-"""No turn of the loop takes longer, unless it waits for the disk (ADR 10)."""
+"""No turn of the loop takes longer."""
 
 
 def fill(client: Client, count: int) -> None:
@@ -50,10 +49,10 @@ def longest_lag_s(member: Process) -> float:
 
 
 @pytest.mark.weekly
-def test_no_request_costs_the_leader_its_place() -> None:
+def test_no_request_costs_the_leader_its_place(tmp_path) -> None:
     quota = "--quota-backend-bytes=8589934592"
     too_slow = []
-    with ram_disk(8) as folder, Cluster("raftkv", folder, size=3, flags=[quota]) as cluster:
+    with Cluster("raftkv", tmp_path, size=3, flags=[quota]) as cluster:
         leader = cluster.members[0]
         cluster.lead(leader)
         with Client([leader.client_url], timeout_s=300) as client:
@@ -77,6 +76,24 @@ def test_no_request_costs_the_leader_its_place() -> None:
                         too_slow.append(name)
             assert len(writer.puts_s) > 10
     assert too_slow == []
+
+
+@pytest.mark.parametrize(
+    ("keys", "heartbeat_ms"), [(300_000, 50), pytest.param(KEYS, 100, marks=pytest.mark.weekly)]
+)
+def test_deleting_all_keys_causes_no_election(tmp_path, keys, heartbeat_ms):
+    flags = [f"--heartbeat-interval={heartbeat_ms}", f"--election-timeout={10 * heartbeat_ms}"]
+    with Cluster("raftkv", tmp_path, size=3, flags=flags) as cluster:
+        cluster.lead(cluster.members[0])
+        with Client(cluster.endpoints[:1], timeout_s=300) as client:
+            fill(client, keys)
+            term = client.status().raft_term
+            assert client.delete_prefix("key/") == keys
+        for endpoint in cluster.endpoints:
+            with Client([endpoint], timeout_s=300) as client:
+                assert client.get(b"key/%08d" % 7) is None
+                client.call(b"/etcdserverpb.Maintenance/Hash", m.HashRequest(), m.HashResponse)
+                assert client.status().raft_term == term, "Hash has waited for the flush"
 
 
 def works(client: Client, endpoint: str) -> dict[str, Callable[[], object]]:

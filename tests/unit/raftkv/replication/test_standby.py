@@ -30,6 +30,7 @@ from raftkv.lease import limits
 from raftkv.replica.codecs.commands import CommandKind, encode_grant, encode_lease_expire
 from raftkv.replica.members.levels import FIRST_LEVEL, STANDBYS
 from raftkv.replica.state.standby import (
+    COPY_INCOMPLETE,
     Phase,
     StandbyCommand,
     StandbyOp,
@@ -243,7 +244,7 @@ def test_a_member_that_awaits_a_copy_applies_an_entry_as_the_others_do() -> None
     role = bytes((CommandKind.AUTH, AuthOp.ROLE_ADD)) + encode(AuthRoleAddRequest("r"))
     entry = (encode_standby(StandbyCommand(StandbyOp.BEGIN)), role)
     one, other = Host().machine, Host().machine
-    one.state.await_copy()
+    one.local.store_host.refusal = COPY_INCOMPLETE
     for machine in (one, other):
         machine.apply(Index(11), Term(2), entry, False)
     assert (one.chain, one.state.auth.roles) == (other.chain, other.state.auth.roles)

@@ -173,6 +173,7 @@ def test_lmdb_index_matches_memory_index(seed: int, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(limits, "FORGET_STEP_BYTES", chance.choice((1, 100, 2048)))
     monkeypatch.setattr(limits, "RELEASED_ROWS", chance.choice((1, 2, 5000)))
     monkeypatch.setattr(limits, "BLOCK_KEYS", chance.choice((1, 2, 512)))
+    monkeypatch.setattr(limits, "PROGRESS_KEYS", limits.BLOCK_KEYS)
     monkeypatch.setattr(limits, "CHANGES_PER_REVISION", chance.choice((2, 3, 1 << 20)))
     monkeypatch.setattr(limits, "BLOCKS_COUNTED", chance.choice((1, 8)))
     monkeypatch.setattr(limits, "LOGGED_KEYS", chance.choice((1, 5, 1000)))

@@ -153,6 +153,7 @@ def test_key_order_equals_a_sorted_set(steps: list[tuple[bool, int]]) -> None:
 def test_many_keys_are_sorted_in_at_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     chance = random.Random(seed)
     monkeypatch.setattr(limits, "BLOCK_KEYS", chance.choice((1, 2, 5)))
+    monkeypatch.setattr(limits, "PROGRESS_KEYS", limits.BLOCK_KEYS)
     order, model = KeyOrder(), set[bytes]()
     for _ in range(40):
         low = chance.randrange(300)

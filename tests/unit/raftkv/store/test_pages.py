@@ -29,6 +29,7 @@ KEYS = [b"k%02d" % n for n in range(40)] + [b"k05\0", b"k1" * 80, b"k2" * 300, b
 LEASE = 7
 LIMITS = {
     "BLOCK_KEYS": (1, 2, 5),
+    "PROGRESS_KEYS": (1, 3, 2000),
     "BLOCKS_COUNTED": (1, 8),
     "LOGGED_KEYS": (2, 10, 1000),
     "COUNT_BLOCK_ROWS": (1, 3, 8),

@@ -235,14 +235,16 @@ class Flushing:
         if unflushed.is_anew:
             self._uncommitted_rows, self._garbage, deleted = [], GarbageRows(), ()
             self._forgotten = 0
-        row_ids = [change.row_id for change in unflushed.rows]
-        values = [change.row for change in unflushed.rows]
-        rows = list(zip(map(NUMBER.pack, row_ids), values, strict=True))
-        self._uncommitted_rows += row_ids
-        self._flushed_bytes += sum(map(len, values))
-        tombstones = sum([row_id & 1 for row_id in row_ids])
-        metrics.deletes += tombstones
-        metrics.puts += len(rows) - tombstones
+        rows: list[tuple[bytes, bytes]] = []
+        for changes in machine.local.store_host.split(unflushed.rows):
+            row_ids = [change.row_id for change in changes]
+            values = [change.row for change in changes]
+            rows += zip(map(NUMBER.pack, row_ids), values, strict=True)
+            self._uncommitted_rows += row_ids
+            self._flushed_bytes += sum(map(len, values))
+            tombstones = sum([row_id & 1 for row_id in row_ids])
+            metrics.deletes += tombstones
+            metrics.puts += len(row_ids) - tombstones
         metrics.compacted += len(deleted)
         others: list[RowWrite] = [
             (Table.V2, number.to_bytes(8, "big"), row) for number, row in unflushed.v2.items()
