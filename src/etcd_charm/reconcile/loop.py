@@ -2,7 +2,7 @@
 
 Every event that means "something may have changed" runs `Hook.run`, which never defers.
 `observer` only reads. The pure functions `decide_recovery` and `decide` turn its facts into steps.
-Whatever has to wait becomes a status and a timer, which triggers the next hook.
+A wait becomes a status, and a timer unless only an event can end it. `lifecycle` removes members.
 """
 
 import logging
