@@ -30,12 +30,10 @@ def save_snapshot(
     scratch: Path,
     retention: Retention | None,
     say: Callable[[str], None] = lambda _: None,
-    trace: Callable[[Client], Lineage | None] = lambda _: None,
 ) -> tuple[str, bool]:
     """Save a snapshot. With a retention it counts as scheduled, and what has expired is deleted.
 
     ``scratch`` needs room for the database and its packed copy. ``say`` hears of each deletion.
-    With ``read_lineage`` as ``trace``, it also notices a fork whose revision is not behind.
 
     Returns:
         The snapshot's ID, and whether archived changes can continue it. They cannot if the member has no
@@ -51,7 +49,7 @@ def save_snapshot(
 
         client.snapshot(write)
     last = _look(client)[1] if first else 0
-    lineage = trace(client) if last else None
+    lineage = _read_lineage(client) if last else None
     branch = _choose_branch(client, repository, cluster_id, lineage, say) if last else ""
     place = layout.format_place(cluster_id, first, last, branch) if last else ""
     kind = Kind.MANUAL if retention is None else Kind.SCHEDULED
@@ -96,7 +94,7 @@ def _choose_branch(
     """Return the cluster's branch. It begins a new one if it may lack writes that its backups have."""
     branch = repository.find_branch(cluster_id)
     history = name_history(cluster_id, branch)
-    saved = repository.find_snapshot_revision(history)
+    saved, saved_lineage = repository.find_snapshot_end(history)
     archived = find_end(repository.list_segments(history))
     # The look comes last, because an archiver may be uploading.
     has_left = 0 < _look(client)[1] < max(saved, archived)
@@ -104,7 +102,7 @@ def _choose_branch(
         keys = _compare_archive(client, repository, history, archived)
         has_keys = keys is Relation.SAME and archived >= saved
         has_left = keys is Relation.FORKED or is_fork(
-            repository.find_lineage(history), lineage, has_archived_keys=has_keys
+            saved_lineage, lineage, has_archived_keys=has_keys
         )
     if has_left:
         branch = make_branch(branch, int(time.time()), 0)
@@ -128,7 +126,7 @@ def _compare_archive(client: Client, repository: Repository, history: str, end: 
     return Relation.UNKNOWN
 
 
-def read_lineage(client: Client) -> Lineage:
+def _read_lineage(client: Client) -> Lineage:
     voters = frozenset(one.member_id for one in client.member_list() if not one.is_learner)
     return Lineage(client.status().raft_term, voters)
 

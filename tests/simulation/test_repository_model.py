@@ -21,6 +21,8 @@ from hypothesis import strategies as st
 from etcdwire.changes.rows import key_of
 from etcdwire.changes.segments import SegmentBuilder, make_link, name_segment, parse_name
 from etcdwire.hot import encode_key_value, encode_tombstone
+from etcdwire.messages import KeyValue
+from etcdwire.protobuf import decode
 from kvbackup import saving
 from kvbackup.archiver import uploading
 from kvbackup.archiver.report import SPOOL, read_uploaded
@@ -200,6 +202,16 @@ class Site:
         """What `save_snapshot` asks of a client."""
         save(self.home / "sent", self.life.rows, 0)
         write((self.home / "sent").read_bytes())
+
+    def member_list(self):
+        return [SimpleNamespace(member_id=1, is_learner=False)]
+
+    def status(self):
+        return SimpleNamespace(raft_term=2)
+
+    def range(self, request):
+        rows = (row for _, row in self.life.state(request.revision) if key_of(row) == request.key)
+        return SimpleNamespace(kvs=[decode(KeyValue, row) for row in rows])
 
     def save(self, _, retention=None):
         before, said = set(self.store.objects), []

@@ -126,17 +126,15 @@ class Repository:
         """Return the highest revision that any cluster here is known to have reached."""
         return max(self._take_inventory(retention).revisions.values(), default=0)
 
-    def find_snapshot_revision(self, history: str) -> int:
-        """Return the revision of a history's latest snapshot; 0 without one."""
-        own = (one.base.revision for one in self.list_continued() if one.history == history)
-        return max(own, default=0)
-
-    def find_lineage(self, history: str) -> Lineage | None:
-        """Return the latest one that a history's own snapshots record."""
-        own = (one for one in self._take_inventory(NEWEST).bases if one.history == history)
-        read = self._storage.read_metadata
-        found = (parse_lineage(read(one.snapshot_id).get(layout.LINEAGE, "")) for one in own)
-        return next(filter(None, found), None)
+    def find_snapshot_end(self, history: str) -> tuple[int, Lineage | None]:
+        """Return the revision of a history's latest snapshot or 0, and its latest recorded lineage."""
+        found = self._take_inventory(NEWEST)
+        bases = self._list_bases(found, _widen(NEWEST))
+        continued = catalogue.list_continued(bases, found.folders, UNKNOWN, found.order)
+        revisions = (one.base.revision for one in continued if one.history == history)
+        own = (one.snapshot_id for one in found.bases if one.history == history)
+        texts = (self._storage.read_metadata(one).get(layout.LINEAGE, "") for one in own)
+        return max(revisions, default=0), next(filter(None, map(parse_lineage, texts)), None)
 
     def claim(self, history: str, revision: int) -> None:
         """Record that a history is the current one. Its cluster is running, and has this revision."""

@@ -14,7 +14,7 @@ from kvbackup.errors import BackupError
 from kvbackup.repository.ranges import describe_ranges
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention, parse_window
-from kvbackup.saving import read_lineage, save_snapshot
+from kvbackup.saving import save_snapshot
 from kvclient import Client, Unavailable
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.following import NAMESPACE, look_at_any
@@ -64,9 +64,7 @@ def save(options: Options, arguments: argparse.Namespace) -> int:
     with connect(options) as client, tempfile.TemporaryDirectory(prefix="raftkvctl-") as scratch:
         client.status()  # a wrong endpoint must not retire the running archiver's key
         repository.adopt_key(is_new=arguments.new_key)
-        snapshot_id, has_place = save_snapshot(
-            client, repository, Path(scratch), retention, say, read_lineage
-        )
+        snapshot_id, has_place = save_snapshot(client, repository, Path(scratch), retention, say)
     if not has_place:
         say("Warning: the member has no quorum, so archived changes do not continue this snapshot")
     print(f"Snapshot saved at {root}{snapshot_id}")

@@ -160,7 +160,7 @@ def _find_unwatched_end(
         with suppress(NeedsOperator, BackupError):  # the upload reports it
             if repository := Past(context.charm, context.workload).open():
                 history = name_history(cluster_id, read_branch(context.charm))
-                return repository.find_snapshot_revision(history), repository.find_lineage(history)
+                return repository.find_snapshot_end(history)
     return 0, None
 
 
