@@ -10,9 +10,10 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from etcdwire.data_classes import frozen
 from raftkv.server.settings.config import Config, TlsFiles, Url
@@ -40,6 +41,8 @@ CA alone, while others who ask on that port for ``/members`` may show a client c
 _TOLD_BY_ALERT: Final = frozenset(
     {"PEER_DID_NOT_RETURN_A_CERTIFICATE", "NO_SHARED_CIPHER", "UNSUPPORTED_PROTOCOL"}
 )
+_INVALID_RECORD: Final = b"\x17\x03\x03\x00\x40" + bytes(64)
+"""Application data of TLS 1.2 that no key authenticates."""
 HANDSHAKE_FAILURES: Final[ContextVar[list[str]]] = ContextVar("handshake_failures")
 """Where a handshake notes why it sent an alert. Its task sees only that the client has hung up."""
 
@@ -55,6 +58,7 @@ class _TellingObject(ssl.SSLObject):
     hours: here they end with the certificate. New files make new contexts, which know no sessions.
     """
 
+    incoming: ssl.MemoryBIO
     _failure: str | None = None
     """Only the text: the traceback of the error refers to this object (ADR 17)."""
 
@@ -72,12 +76,33 @@ class _TellingObject(ssl.SSLObject):
             self._failure = str(error)
         else:
             if self.session_reused and _has_expired(self.getpeercert()):
+                self._forget_session()
                 raise ssl.SSLCertVerificationError(
                     "the certificate has expired since the session began"
                 )
         if self._failure is not None:
             HANDSHAKE_FAILURES.get([]).append(self._failure)
             raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "an alert is to be sent first")
+
+    def _forget_session(self) -> None:
+        """Make the client show its certificate next time, which it may have renewed.
+
+        Python cannot remove a session from the cache, but OpenSSL does so after a fatal error.
+        """
+        self.incoming.read()
+        with suppress(ssl.SSLError):
+            self.incoming.write(_INVALID_RECORD)
+            self.read()
+
+
+class _ListeningContext(ssl.SSLContext):
+    sslobject_class = _TellingObject
+
+    def wrap_bio(self, incoming: ssl.MemoryBIO, *given: Any, **named: Any) -> ssl.SSLObject:
+        """See ``ssl.SSLContext``."""
+        tls = cast(_TellingObject, super().wrap_bio(incoming, *given, **named))
+        tls.incoming = incoming
+        return tls
 
 
 def _has_expired(certificate: Mapping[str, Any] | None) -> bool:
@@ -187,8 +212,7 @@ def server_context(files: TlsFiles, *, plane: str, also_trusts: str = "") -> ssl
         ConfigError: see ``load``.
     """
     names = PEER_FLAGS if plane == "peer" else CLIENT_FLAGS
-    context = new_context(files, is_server=True)
-    context.sslobject_class = _TellingObject
+    context = new_context(files, is_server=True, kind=_ListeningContext)
     load_pair(context, files.cert_file, files.key_file, names)
     # A resumed session is not verified again: it would outlive the CA that vouched for it. In TLS 1.2
     # some need no ticket, and cannot be switched off: see ``_TellingObject``.

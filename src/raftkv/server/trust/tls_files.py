@@ -33,13 +33,15 @@ DIAL_FLAGS: Final = FlagNames("--peer-client-cert-file", "--peer-client-key-file
 _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 
 
-def new_context(files: TlsFiles, *, is_server: bool) -> ssl.SSLContext:
+def new_context(
+    files: TlsFiles, *, is_server: bool, kind: type[ssl.SSLContext] = ssl.SSLContext
+) -> ssl.SSLContext:
     """A context that has nothing of these files yet, but their versions of TLS.
 
     Whatever a file of authorities holds is trusted as it is, as in etcd: an authority below the
     root, or one server's own certificate. OpenSSL by itself wants a chain up to a root.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+    context = kind(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = _VERSIONS.get(files.oldest_tls, ssl.TLSVersion.TLSv1_2)
     context.maximum_version = _VERSIONS.get(files.newest_tls, ssl.TLSVersion.MAXIMUM_SUPPORTED)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
