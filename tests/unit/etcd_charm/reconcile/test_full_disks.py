@@ -186,6 +186,8 @@ def test_what_a_small_archive_holds_has_to_fit(machine, tmp_path, monkeypatch, r
 
 
 @pytest.mark.parametrize("room_mib", [2, 6])
+# After a failed write, Python's GzipFile leaves its buffer open, and 3.14 reports that.
+@pytest.mark.filterwarnings("ignore:Exception ignored while finalizing file <_io.BufferedWriter>")
 def test_a_snapshot_on_the_disk_of_the_data_leaves_the_member_its_room(
     tmp_path, monkeypatch, room_mib
 ):

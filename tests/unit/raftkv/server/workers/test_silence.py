@@ -88,6 +88,8 @@ def is_connected(client: socket.socket) -> bool:
             pass
     except (BlockingIOError, ssl.SSLWantReadError):
         return True
+    except BrokenPipeError:  # TLS answers the end with an alert, which nobody takes
+        return False
     return False
 
 
