@@ -23,7 +23,7 @@ SPEED = (
     *_daemon(
         """
         compaction defragmentation diagnose fair_turns freed_space large_ranges logins
-        nothing_blocks slow_disks watch_load
+        list_overload nothing_blocks silent_clients slow_disks watch_load
         """
     ),
 )

@@ -12,10 +12,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from kvclient.connections.endpoints import limit_silence
+from kvclient.connections.delivery import SilenceCheck
+from kvclient.connections.endpoints import limit_silence, probe_when_silent
 from raftkv.host_names import look_up_host
 
 PROBE_EVERY_S: Final = 3
+CHECK_EVERY_S: Final = 2
 T = TypeVar("T")
 
 
@@ -51,3 +53,20 @@ def end_when_silent(transport: asyncio.BaseTransport, limit_ms: int = 0) -> None
     """See ``limit_silence``."""
     with suppress(AttributeError, OSError):  # closed already
         limit_silence(transport.get_extra_info("socket"), PROBE_EVERY_S, limit_ms)
+
+
+def end_when_lost(transport: asyncio.Transport) -> None:
+    """Like ``end_when_silent``, where the other end may stop reading for any time."""
+    with suppress(AttributeError, OSError):  # closed already
+        probe_when_silent(transport.get_extra_info("socket"), PROBE_EVERY_S)
+    _check_silence(transport, SilenceCheck())
+
+
+def _check_silence(transport: asyncio.Transport, check: SilenceCheck) -> None:
+    with suppress(AttributeError):  # a closed transport may have no socket
+        if transport.get_extra_info("socket").fileno() < 0:
+            return
+        if check.is_lost(transport, CHECK_EVERY_S):
+            transport.abort()
+        else:
+            asyncio.get_running_loop().call_later(CHECK_EVERY_S, _check_silence, transport, check)

@@ -7,7 +7,6 @@ import contextlib
 import os
 import socket
 import ssl
-import sys
 from collections.abc import AsyncIterator
 from typing import Any, cast
 
@@ -20,7 +19,8 @@ from kvclient.connections.connection import (
     READ_FIRST_S,
     lost_connection,
 )
-from kvclient.connections.endpoints import Address, limit_silence, look_up, parse_endpoint
+from kvclient.connections.delivery import count_undelivered
+from kvclient.connections.endpoints import Address, limit_idle_silence, look_up, parse_endpoint
 from kvclient.connections.places import Place, PlaceOrder
 from kvclient.connections.time_limits import within
 from kvclient.connections.waiting_line import WaitingLine
@@ -206,7 +206,7 @@ class AsyncConnection(asyncio.Protocol):
         if family == socket.AF_UNIX:
             await self._loop.create_unix_connection(lambda: self, sock=raw, **tls)
         else:
-            limit_silence(raw)
+            limit_idle_silence(raw)  # pings look after calls, which the server may hold back
             await self._loop.create_connection(lambda: self, sock=raw, **tls)
 
     @property
@@ -516,29 +516,18 @@ class AsyncConnection(asyncio.Protocol):
 
     def _expect_answer(self) -> None:
         self._next_look = self._loop.call_later(
-            PING_TIMEOUT_S, self._look_for_answer, self._heard_at_s, self._count_undelivered()
+            PING_TIMEOUT_S,
+            self._look_for_answer,
+            self._heard_at_s,
+            count_undelivered(self._transport),
         )
-
-    def _count_undelivered(self) -> int:
-        """Return the bytes that the server's machine has yet to acknowledge, as far as known."""
-        transport, size_bytes = self._transport, 0
-        if transport is not None:
-            with contextlib.suppress(ImportError, AttributeError, OSError, ValueError):
-                import fcntl  # noqa: PLC0415 - not on every system
-                import termios  # noqa: PLC0415
-
-                size_bytes = transport.get_write_buffer_size()
-                descriptor = transport.get_extra_info("socket").fileno()
-                queued = fcntl.ioctl(descriptor, termios.TIOCOUTQ, bytes(4))
-                size_bytes += int.from_bytes(queued, sys.byteorder)
-        return size_bytes
 
     def _look_for_answer(self, heard_at_s: float, undelivered_bytes: int) -> None:
         if self._heard_at_s != heard_at_s:
             self._look_for_silence()
             return
-        if self._count_undelivered() < undelivered_bytes:  # the ping waits behind a slow request
-            self._expect_answer()
+        if count_undelivered(self._transport) < undelivered_bytes:
+            self._expect_answer()  # the ping waits behind a slow request
             return
         text = f"no answer within {PING_AFTER_S + PING_TIMEOUT_S:.0f} s, not to a ping either"
         self._break(Unavailable(text, self.endpoint, is_ambiguous=True))

@@ -23,6 +23,7 @@ from kvclient.errors import EndpointError, Unavailable
 T = TypeVar("T")
 
 PROBE_EVERY_S: Final = 5
+PROBES_MAX: Final = 3
 SILENT_MS: Final = 20_000
 """TCP alone waits for a quarter of an hour, and for ever while the connection is idle."""
 PORT_DEFAULT: Final = 2379
@@ -226,11 +227,18 @@ def connect(place: Place, timeout_s: float | None) -> socket.socket:
 def limit_silence(raw: socket.socket, every_s: int = 0, limit_ms: int = 0) -> None:
     """Have the kernel end a connection, idle or not, whose other machine takes nothing for so long.
 
-    Unlike a call's time limit, this tells a lost machine from a server that is still working.
+    Unlike a call's time limit, this tells a lost machine from a server that is still working. It also
+    ends a connection whose other end does not read, so it suits only one call at a time.
     """
     with contextlib.suppress(AttributeError, OSError):  # not Linux, not TCP, or closed already
         probe_when_silent(raw, every_s or PROBE_EVERY_S)
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms or SILENT_MS)
+
+
+def limit_idle_silence(raw: socket.socket, every_s: int = 0) -> None:
+    """Have the kernel end a connection with nothing to send, once the other machine is lost."""
+    with contextlib.suppress(AttributeError, OSError):  # not TCP, or closed already
+        probe_when_silent(raw, every_s or PROBE_EVERY_S, PROBES_MAX)
 
 
 def probe_when_silent(raw: socket.socket, every_s: int, probes_max: int | None = None) -> None:

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import logging
 import ssl
-import sys
-import termios
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, cast
@@ -15,7 +12,8 @@ from urllib.parse import urlsplit
 
 from etcdwire.http.frames import ConnectionProtocolError
 from etcdwire.http.http2_client import ClientSession, ClientStream
-from raftkv.dialling import dial, end_when_silent
+from kvclient.connections.delivery import count_undelivered
+from raftkv.dialling import dial, end_when_lost
 from raftkv.proxy.keepalive import CHECK_EVERY_S, Due, Keepalive, KeepalivePolicy
 
 DIAL_S: Final = 2.0
@@ -100,7 +98,7 @@ class Link:
             transport.abort()
             return
         self._transport = transport
-        end_when_silent(transport)
+        end_when_lost(transport)
         self._loop.call_later(CHECK_EVERY_S, self._check_silence, transport)
         waiting, self._waiting = self._waiting, []
         for passage in waiting:
@@ -114,7 +112,7 @@ class Link:
         if not transport.is_reading():  # the client is slow, so no answer would be read
             self._keepalive.note_life()
         due = self._keepalive.check(
-            self._written_bytes, _count_unsent(transport), has_calls=bool(self._passages)
+            self._written_bytes, count_undelivered(transport), has_calls=bool(self._passages)
         )
         if due is Due.PING:
             self._session.ping()
@@ -232,12 +230,6 @@ class Link:
         if self._transport is not None:
             self._transport.close()
         self._task.cancel()
-
-
-def _count_unsent(transport: asyncio.Transport) -> int:
-    """Return the bytes that the member's machine has yet to acknowledge."""
-    queued = fcntl.ioctl(transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
-    return transport.get_write_buffer_size() + int.from_bytes(queued, sys.byteorder)
 
 
 class _LinkProtocol(asyncio.Protocol):

@@ -117,6 +117,9 @@ class _Question:
         if len(self._body) < BODY_BYTES_MAX:
             self._body += piece
 
+    def is_behind(self) -> bool:
+        return False
+
     def end(self) -> None:
         """Read the list."""
         try:

@@ -17,7 +17,7 @@ from raftkv.proxy.directory import Directory
 from raftkv.proxy.upstream import Header, Upstream
 
 PENDING_BYTES_MAX: Final = 4 << 20
-"""A client that does not read its stream is cut off beyond this; it watches again."""
+"""Beyond this an answer waits for its client. A v2 stream ends instead, and the client watches again."""
 LOCAL_CONFIG: Final = "/v2/config/local/proxy"
 _HOP_BY_HOP: Final = frozenset(
     {
@@ -163,10 +163,14 @@ class _Passage:
             self._pieces.append(piece)
             return
         self._reply.send(piece)
-        if self._reply.pending_bytes() > PENDING_BYTES_MAX:
+        if "wait=" in self._request.query and self.is_behind():
             self._cut_off()
         if not self._reply.is_open:
             self._leave()
+
+    def is_behind(self) -> bool:
+        """Whether the client has too much to take."""
+        return self._reply.is_open and self._reply.pending_bytes() > PENDING_BYTES_MAX
 
     def _cut_off(self) -> None:
         """A client that waits sees its stream end, and asks again; no other answer may look whole."""

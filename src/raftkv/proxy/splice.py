@@ -10,7 +10,7 @@ import logging
 from functools import partial
 from typing import Final, cast
 
-from raftkv.dialling import dial, end_when_silent
+from raftkv.dialling import dial, end_when_lost
 from raftkv.proxy.directory import Directory
 
 DIAL_TIMEOUT_S: Final = 5.0
@@ -31,6 +31,7 @@ class Splice(asyncio.Protocol):
         """Keep the transport."""
         self.transport = cast(asyncio.Transport, transport)  # uvloop has its own classes
         self.transport.set_write_buffer_limits(high=BUFFER_BYTES)
+        end_when_lost(self.transport)
 
     def data_received(self, data: bytes) -> None:
         """Pass bytes on."""
@@ -126,7 +127,6 @@ class Outgoing(Splice):
         if self._incoming.transport is None or self._incoming.transport.is_closing():
             transport.close()
         else:
-            end_when_silent(transport)
             self._incoming.join(self)
 
 

@@ -23,6 +23,7 @@ from raftkv.dialling import dial, end_when_silent
 
 IDLE_PER_ENDPOINT: Final = 32
 """Connections kept for the next request; more are closed."""
+BEHIND_LOOK_S: Final = 0.02
 Header = tuple[bytes, bytes]
 
 
@@ -34,6 +35,9 @@ class Sink(Protocol):
 
     def body(self, piece: bytes) -> None:
         """A piece of the body."""
+
+    def is_behind(self) -> bool:
+        """Whether the next piece has to wait."""
 
     def end(self) -> None:
         """The answer is complete."""
@@ -152,6 +156,7 @@ class _Connection(asyncio.Protocol):
         self._rest = b""
         """What came and is not read yet."""
         self._is_to_head = False
+        self._is_paused = False
         self._head: ResponseHead | None = None
         """Of the answer that has begun."""
         self._body = BodyReader(0)
@@ -187,7 +192,7 @@ class _Connection(asyncio.Protocol):
             self._timer.cancel()
             self._timer = None
         timeout_s = self._upstream.timeouts.read_s
-        if timeout_s and self._sink is not None:
+        if timeout_s and self._sink is not None and not self._is_paused:
             self._timer = self._upstream.loop.call_later(timeout_s, self._break)
 
     def _break_if_unsent(self) -> None:
@@ -225,6 +230,22 @@ class _Connection(asyncio.Protocol):
             self._read(self._rest + data)
         except MessageRefusedError:
             self._break()
+        if not self._is_paused:
+            self._pause_while_behind()
+
+    def _pause_while_behind(self) -> None:
+        if self._transport is None or self._transport.is_closing():
+            return
+        was_paused = self._is_paused
+        self._is_paused = self._sink is not None and self._sink.is_behind()
+        if self._is_paused:
+            if not was_paused:
+                self._transport.pause_reading()
+            self._upstream.loop.call_later(BEHIND_LOOK_S, self._pause_while_behind)
+        elif was_paused:
+            self._transport.resume_reading()
+        if self._is_paused != was_paused:
+            self._watch()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
         """An answer under way is lost, unless its end is the end of the connection."""

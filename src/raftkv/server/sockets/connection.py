@@ -7,11 +7,9 @@ v2 API, over TLS or not. Nothing here allocates a task or a future.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import logging
 import resource
 import ssl
-import termios
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,6 +17,8 @@ from functools import partial
 from typing import ClassVar, Final, Protocol, cast
 
 from etcdwire.http import frames
+from kvclient.connections.delivery import SilenceCheck, count_undelivered
+from kvclient.connections.endpoints import limit_idle_silence
 from raftkv.api.measures.counters import Metrics
 from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.server import limits
@@ -30,6 +30,8 @@ from raftkv.server.trust.guard import Guard, common_name_of, outlives_authority
 WRITE_HIGH_BYTES: Final = 4 << 20
 """Unsent bytes at which we stop reading from this client: it must take its answers first."""
 WRITE_ABORT_BYTES: Final = 256 << 20
+KERNEL_BYTES_MIN: Final = 8 << 10
+"""A send buffer has room for more, so nothing waits behind so few bytes."""
 DESCRIPTORS_MAX: Final = min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 1 << 20)
 CONNECTIONS_MAX: Final = max(DESCRIPTORS_MAX - 256, 64)
 """Clients' connections; the rest of the descriptors is for peers, files and what comes first."""
@@ -41,13 +43,15 @@ The kernel gives out the lowest free number, so this bounds all listeners and ha
 PEER_DESCRIPTORS_END: Final = (CLIENT_DESCRIPTORS_END + DESCRIPTORS_MAX) // 2
 METRICS_DESCRIPTORS_END: Final = (3 * CLIENT_DESCRIPTORS_END + PEER_DESCRIPTORS_END) // 4
 SWEEP_EVERY_S: Final = 5.0
-SWEPT_AT_ONCE: Final = 1000
+SWEPT_AT_ONCE: Final = 200
 CHECKED_AT_ONCE: Final = 100
 SWEEP_PAUSE_S: Final = 0.01
-"""Ten thousand clients are looked at in a tenth of a second, a millisecond each time."""
+"""Ten thousand clients are looked at in half a second, a few milliseconds at most each time."""
 REQUEST_TIMEOUT_S: Final = 30.0
 SLOW_BYTES_PER_S: Final = 100
 """A request that comes more slowly than this is given up after ``REQUEST_TIMEOUT_S``."""
+STALLED_PROBE_EVERY_S: Final = 4
+"""Once a request has stood still, the kernel asks so often whether its machine is there."""
 LINGER_S: Final = 0.5
 """Go's: for so long what a client still sends is read behind a refusal."""
 IDLE_START_S: Final = 10.0
@@ -216,6 +220,9 @@ class Connection(asyncio.Protocol):
         self._received_bytes = self._passed_bytes = 0
         self._swept_bytes = 0
         self._dawdles = 0
+        self._may_be_sending = False
+        """Spares idle connections the sweep's system calls."""
+        self._silence = SilenceCheck()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport."""
@@ -262,7 +269,15 @@ class Connection(asyncio.Protocol):
         """Close when a request does not come forward, or when the client is gone."""
         received = self._received_bytes - self._swept_bytes
         self._swept_bytes = self._received_bytes
-        codec = self._codec
+        codec, transport = self._codec, self._transport
+        if transport is None:
+            return
+        if self._may_be_sending:
+            self._may_be_sending = count_undelivered(transport) > 0
+            if self._silence.is_lost(transport, SWEEP_EVERY_S):
+                _LOG.info("closing %s: its machine does not answer", address_of(transport))
+                transport.abort()
+                return
         if codec is None:
             return
         if received or not self._is_reading:
@@ -271,13 +286,15 @@ class Connection(asyncio.Protocol):
         else:
             self._close_if_gone(codec, now_s - self._heard_at_s)
         is_coming = received >= SWEEP_EVERY_S * SLOW_BYTES_PER_S or self._held is not None
-        if is_coming or not codec.is_mid_request:
+        if is_coming or self._is_unread or not codec.is_mid_request:
             self._dawdles = 0
             return
         self._dawdles += 1
-        if self._dawdles * SWEEP_EVERY_S > REQUEST_TIMEOUT_S and self._transport is not None:
-            _LOG.info("closing %s: its request does not come", address_of(self._transport))
-            self._transport.abort()
+        if self._dawdles == 1:
+            limit_idle_silence(transport.get_extra_info("socket"), STALLED_PROBE_EVERY_S)
+        if self._dawdles * SWEEP_EVERY_S > REQUEST_TIMEOUT_S:
+            _LOG.info("closing %s: its request does not come", address_of(transport))
+            transport.abort()
 
     def _close_if_gone(self, codec: Codec, silent_s: float) -> None:
         """Ask a client that has been silent for long; hang up when it does not answer either."""
@@ -420,6 +437,7 @@ class Connection(asyncio.Protocol):
         if output:
             data = b"".join(output)
             self._group.traffic.sent_bytes += len(data)
+            self._may_be_sending = True
             transport.write(data)
             if transport.get_write_buffer_size() > WRITE_ABORT_BYTES:
                 transport.abort()
@@ -433,9 +451,10 @@ class Connection(asyncio.Protocol):
         Data of a client that still sends is read for a while: unread data makes the kernel send
         a reset, and that takes the answer from the client.
         """
-        if not codec.is_mid_request or transport.is_closing():
+        if transport.is_closing() or not (codec.is_mid_request or self._needs_time()):
             transport.close()
             return
+        wait_s = LINGER_S if codec.is_mid_request else SWEEP_PAUSE_S
         self._codec = None
         self._is_leaving = True
         codec.close()
@@ -443,8 +462,19 @@ class Connection(asyncio.Protocol):
             transport.write_eof()
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = self._group.loop.call_later(LINGER_S, transport.close)
+        self._timer = self._group.loop.call_later(wait_s, self._close_once_sent, wait_s)
         self._choose_reading()
+
+    def _needs_time(self) -> bool:
+        """Whether a close could cut the answer short: 30 s later, TLS drops what the kernel lacks."""
+        return self.is_tls and count_undelivered(self._transport) > KERNEL_BYTES_MIN
+
+    def _close_once_sent(self, waited_s: float) -> None:
+        if self._needs_time():
+            wait_s = min(2 * waited_s, LINGER_S)
+            self._timer = self._group.loop.call_later(wait_s, self._close_once_sent, wait_s)
+        elif self._transport is not None:
+            self._transport.close()
 
     @property
     def policy(self) -> ClientPolicy:
@@ -513,20 +543,10 @@ class Connection(asyncio.Protocol):
         transport = self._transport
         if transport is None:
             return
-        if transport.is_closing() and not _has_undelivered(transport):
+        if transport.is_closing() and not count_undelivered(transport):
             transport.abort()
         else:
             self._group.loop.call_later(LINGER_S, self._abort_once_delivered)
-
-
-def _has_undelivered(transport: asyncio.Transport) -> bool:
-    """Whether the client's kernel has yet to acknowledge something that was written."""
-    if transport.get_write_buffer_size():
-        return True
-    raw = transport.get_extra_info("socket")
-    if raw is None or raw.fileno() < 0:  # the client has just left
-        return False
-    return any(fcntl.ioctl(raw.fileno(), termios.TIOCOUTQ, bytes(4)))
 
 
 def use_all_descriptors() -> None:

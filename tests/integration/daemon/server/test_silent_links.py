@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import os
 import socket
+import ssl
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -25,6 +26,7 @@ from raftkv.server.peers.links import hello
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.values import Membership
 from tests.integration.daemon.server.test_silent_machines import cut_power
+from tests.kit.authority import Authority
 from tests.kit.client_link import ClientLink
 from tests.kit.servers import Cluster
 
@@ -57,6 +59,7 @@ class FaultyLink(ClientLink):
 
     def __init__(self, url, fault):
         super().__init__(url)
+        self.url = self.url.replace("http", url.partition(":")[0])
         self.fault, self.transfers_count = fault, 0
         # As on a real link, bytes wait at their sender and are acknowledged as they pass.
         self._listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2 * PIECE_BYTES)
@@ -98,11 +101,17 @@ class OneObject(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serving_one_object():
+def serving_one_object(pair):
     with ThreadingHTTPServer(("127.0.0.1", 0), OneObject) as server:
+        if pair:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(*pair)
+            server.socket = context.wrap_socket(
+                server.socket, server_side=True, do_handshake_on_connect=False
+            )
         threading.Thread(target=server.serve_forever).start()
         try:
-            yield f"http://127.0.0.1:{server.server_port}"
+            yield f"{'https' if pair else 'http'}://127.0.0.1:{server.server_port}"
         finally:
             server.shutdown()
 
@@ -167,15 +176,20 @@ WORKS = {
 
 
 @pytest.mark.parametrize("fault", [*SILENT_AFTER_BYTES, "slow"])
-def test_a_caller_leaves_a_silent_connection_and_keeps_a_slow_one(tmp_path, fault):
+@pytest.mark.parametrize("scheme", ["https", pytest.param("http", marks=pytest.mark.weekly)])
+def test_a_caller_leaves_a_silent_connection_and_keeps_a_slow_one(
+    tmp_path, monkeypatch, scheme, fault
+):
+    authority = Authority(tmp_path, "ca")
+    pair = authority.issue("server") if scheme == "https" else None
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.path))
     with ExitStack() as stack:
-        cluster = stack.enter_context(Cluster("raftkv", tmp_path))
+        cluster = stack.enter_context(Cluster("raftkv", tmp_path, certificate=pair))
+        url = cluster.members[0].secure_url or cluster.endpoints[0]
         stack.enter_context(cluster.client()).put(b"k", VALUE)
-        s3 = stack.enter_context(serving_one_object())
+        s3 = stack.enter_context(serving_one_object(pair))
         links = {
-            (use, work): stack.enter_context(
-                FaultyLink(s3 if use is use_s3 else cluster.endpoints[0], fault)
-            )
+            (use, work): stack.enter_context(FaultyLink(s3 if use is use_s3 else url, fault))
             for use, works in WORKS.items()
             for work in works
         }

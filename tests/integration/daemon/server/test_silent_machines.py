@@ -75,7 +75,8 @@ class Callers:
         directory = Directory(1, random.Random(0))
         directory.replace([self.address])
         incoming = Incoming(Gateway(self.loop, directory))
-        incoming.connection_made(Mock(is_closing=lambda: False, close=self.ended))
+        client = Mock(is_closing=lambda: False, close=self.ended, get_extra_info={}.get)
+        incoming.connection_made(client)
         incoming.data_received(self.data)
         self.stack.callback(incoming.connection_lost, None)
 

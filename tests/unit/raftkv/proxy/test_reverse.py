@@ -23,7 +23,9 @@ def test_only_a_wait_ends_as_if_it_were_whole(
     sink = upstream.request.call_args.args[-1]
     sink.begin(200, [], has_length=False)
     sink.body(b"{")
-    if not is_slow:
+    assert sink.is_behind() == is_slow
+    assert not reply.abort.called
+    if not (is_slow and ends_in_order):
         sink.fail(was_sent=True, has_begun=True)
     assert (reply.finish.called, reply.abort.called) == (ends_in_order, not ends_in_order)
 
