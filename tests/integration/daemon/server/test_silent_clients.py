@@ -14,6 +14,7 @@ from contextlib import ExitStack, suppress
 from fcntl import ioctl
 from functools import partial
 from http.client import HTTPResponse
+from itertools import accumulate
 from pathlib import Path
 from termios import TIOCOUTQ
 from urllib.parse import urlsplit
@@ -148,6 +149,16 @@ class Caller:
                     break
         assert left < 0
 
+    def websocket(self):
+        self.connect()
+        text, left = json.dumps(HTTP["watch"][1]).encode(), len(VALUE) * 4 // 3
+        self.send(
+            b"GET /v3/watch HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+            b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %b\r\n\r\n\x81%c\0\0\0\0%b"
+            % (base64.b64encode(bytes(16)), 0x80 | len(text), text)
+        )
+        assert any(size > left for size in accumulate(map(len, self.read(self.raw.recv))))
+
     def idle(self):
         """It holds up nothing, so only the kernel's probes look after it."""
         self.connect()
@@ -207,6 +218,7 @@ def pause_a_watch(url, tls):
 
 def start_member(stack, folder, workers, files):
     flags = [f"--workers={workers}", *(f"--trusted-ca-file={ca}" for ca in files[:1])]
+    flags.append(f"--listen-metrics-urls=http://127.0.0.1:{free_ports(1)[0]}")
     folder.mkdir()
     cluster = Cluster("raftkv", folder, flags=flags, certificate=files[1:] or None)
     with stack.enter_context(cluster).client() as client:
@@ -241,7 +253,7 @@ def start_proxies(stack, folder, member, files):
     wait_for((folder / "proxy/proxy/cluster").exists, 20, "the v2 proxy knows the member")
 
 
-def list_cases(stack, url, files, *, has_grpc):
+def list_cases(stack, url, files, name):
     context = tls = None
     if files:
         tls, context = ClientTLS(*map(str, files)), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -252,13 +264,25 @@ def list_cases(stack, url, files, *, has_grpc):
     yield "silent at once", partial(caller("silent").begin, b"")
     if files:
         yield "silent handshake", partial(caller("silent").begin, b"\x16\3\1")
-    if has_grpc:
+    if name in {"member", "worker"}:
+        yield from (
+            (f"{fault} websocket", caller(fault).websocket) for fault in ("silent", "slow")
+        )
+    if has_grpc := name != "v2 proxy":
         yield "paused kvclient", partial(pause_a_watch, url, tls)
         yield "slow kvclient", partial(upload_behind_a_download, url, tls)
     for protocol in ("grpc", "http") if has_grpc else ("http",):
         for work in GRPC if protocol == "grpc" else HTTP:
             for fault in ("silent", "slow", *(["paused"] if work == "watch" else [])):
                 yield f"{fault} {protocol} {work}", partial(getattr(caller(fault), protocol), work)
+
+
+def list_plain_cases(stack, member):
+    flag = next(one for one in member.arguments if one.startswith("--listen-metrics-urls="))
+    for port, url in (("metrics", flag.partition("=")[2]), ("peer", member.peer_url)):
+        for begun in (b"", b"GET /version HTTP/1.1\r\n"):
+            caller = Caller(stack, url, None, "silent")
+            yield f"silent after {begun} at the {port} port", partial(caller.begin, begun)
 
 
 def list_held(member):
@@ -283,8 +307,9 @@ def test_a_server_drops_a_silent_client_and_keeps_a_slow_one(tmp_path, scheme):
             cases = {
                 f"{case} at the {name}": run
                 for name, url in urls.items()
-                for case, run in list_cases(callers, url, files, has_grpc=name != "v2 proxy")
+                for case, run in list_cases(callers, url, files, name)
             }
+            cases.update(list_plain_cases(callers, members["member"]))
             calls = {}
             with ThreadPoolExecutor(len(cases)) as pool:
                 for name, run in reversed(cases.items()):

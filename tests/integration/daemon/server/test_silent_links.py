@@ -1,7 +1,9 @@
 """Connections of clients, standbys and archivers, and those that a peer port accepts: silent and slow."""
 
 import asyncio
+import base64
 import hashlib
+import json
 import os
 import socket
 import ssl
@@ -9,6 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import Mock
 
@@ -19,11 +22,14 @@ from kvbackup.storage.bucket import Bucket
 from kvbackup.storage.s3 import S3Storage
 from kvclient import AsyncClient, Client, Unavailable
 from kvclient.archive.feed import ChangeFeed, FeedCursor
+from kvclient.connections.http_pages import HttpConnection
 from raftkv.replication.settings import FollowSettings
 from raftkv.replication.source import Source
 from raftkv.server.peers.accepted import PeerConnection, PeerConnections
 from raftkv.server.peers.links import hello
+from raftkv.server.peers.probes import keep_probing
 from raftkv.server.process.event_loop import new_event_loop
+from raftkv.server.startup.join import fetch_members
 from raftkv.values import Membership
 from tests.integration.daemon.server.test_silent_machines import cut_power
 from tests.kit.authority import Authority
@@ -167,7 +173,19 @@ def use_s3(url, work, _):
         assert dict(store.read_many(["k"])) == {"k": VALUE}
 
 
+def use_http(url, work, _):
+    """As the v2 commands do."""
+    body = json.dumps({"key": base64.b64encode(VALUE if work == "write" else b"k").decode()})
+    with closing(HttpConnection(url, ssl.create_default_context, CALL_S)) as connection:
+        try:
+            connection.request("POST", "/v3/kv/range", body)
+            assert "header" in json.load(connection.getresponse())
+        except (OSError, HTTPException) as error:
+            raise Unavailable(str(error), url) from None
+
+
 WORKS = {
+    use_http: ("read", "write"),
     use_client: ("read", "write", "watch", "snapshot", "feed"),
     use_asyncio: ("read", "write", "watch", "snapshot"),
     use_standby: ("feed", "snapshot"),
@@ -210,6 +228,32 @@ def test_a_caller_leaves_a_silent_connection_and_keeps_a_slow_one(
             if not is_right:
                 wrong[name] = error, count
         assert not wrong
+
+
+def test_a_question_to_a_silent_peer_ends():
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(TimeoutError):
+        fetch_members(f"http://127.0.0.1:{silent.getsockname()[1]}", None)
+
+
+def test_a_probe_of_a_silent_peer_is_replaced(monkeypatch):
+    for name in ("FIRST_PROBE_S", "PROBE_EVERY_S", "PROBE_TIMEOUT_S"):
+        monkeypatch.setattr(f"raftkv.server.peers.probes.{name}", 0.5)
+    requests, trips = asyncio.Queue(), []
+
+    async def stay_silent(reader, writer):
+        with closing(writer):
+            requests.put_nowait(await reader.read())
+
+    async def probe_twice():
+        async with await asyncio.start_server(stay_silent, "127.0.0.1", 0) as server:
+            url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            probing = asyncio.create_task(keep_probing(url, lambda: None, trips.append))
+            for _ in range(2):
+                await asyncio.wait_for(requests.get(), LIMIT_S)
+            probing.cancel()
+
+    asyncio.run(probe_twice())
+    assert trips == []
 
 
 async def is_dropped(kind, state):
