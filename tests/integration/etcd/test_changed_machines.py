@@ -1,5 +1,6 @@
 """Machines come back from a power cut with other addresses, or with a wrong clock."""
 
+import re
 from contextlib import contextmanager
 
 import jubilant
@@ -42,7 +43,9 @@ def moving(operator, units):
             except jubilant.TaskError:  # the statuses are from before the power cut
                 return False
 
-        juju.wait(has_moved, error=jubilant.any_error, delay=5, successes=1)
+        juju.wait(has_moved, error=None, delay=5, successes=1)
+        failures = re.findall(r'hook ".*failed: (.*)', juju.debug_log())
+        assert set(failures) <= {"exit status 137"}, "only the power cut may end a hook"
         writer.wait_acknowledged(5, timeout_s=60)
     finally:
         writer.stop()
