@@ -19,8 +19,8 @@ class RaftSettings:
     """Ticks between a leader's heartbeats. etcd: 1."""
     max_append_bytes: int = 1 << 20
     """Most entry data in one append message (one entry always fits). etcd: 1 MiB."""
-    max_inflight_messages: int = 256
-    """Append messages under way to one follower. etcd: 512; ours carry whole batches."""
+    max_inflight_messages: int = 4096
+    """Append messages under way to one follower. One whose disk stalls serves until then."""
     max_inflight_bytes: int = 4 << 20
     """Entry bytes under way to one follower: it may apply all of them in one turn of its loop."""
     max_uncommitted_bytes: int = 64 << 20

@@ -255,6 +255,7 @@ class Leader:
             if progress.match < self._state.log.last:
                 self._send_append(sender, progress, may_be_empty=True)
         elif progress.state is ProgressState.PROBE:
+            progress.note_unanswered_probe(self._state.settings.election_ticks)
             self._send_append(sender, progress, may_be_empty=True)
         reads = self.reads
         if reads.is_out and message.round_id == reads.round_id:

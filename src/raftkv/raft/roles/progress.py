@@ -42,12 +42,15 @@ class Progress:
         "inflights",
         "is_active",
         "is_probe_sent",
+        "is_stalled",
         "match",
         "next",
+        "probe_end",
         "reading_after",
         "sent_commit",
         "snapshot_index",
         "state",
+        "unanswered_count",
         "was_active",
     )
 
@@ -65,6 +68,12 @@ class Progress:
         """Answered a heartbeat of this leader; its match may be 0 for as long as the state travels."""
         self.is_probe_sent = False
         """PROBE only: wait for an answer before sending again."""
+        self.probe_end = 0
+        """PROBE only: the last entry that was sent."""
+        self.unanswered_count = 0
+        """PROBE only: heartbeat replies since the last answer to a probe."""
+        self.is_stalled = False
+        """PROBE only: it seems to take entries, but its disk does not sync them."""
         self.snapshot_index = 0
         """SNAPSHOT only: leave when the follower's match reaches this."""
         self.hold_index = 0
@@ -112,8 +121,19 @@ class Progress:
     def become_replicate(self) -> None:
         """The match is known: stream."""
         self.state = ProgressState.REPLICATE
-        self.next = self.match + 1
+        self.next = max(self.match, self.probe_end if self.is_stalled else 0) + 1
         self._reset_flow()
+
+    def note_unanswered_probe(self, patience: int) -> None:
+        """Probe with the next entries once this many heartbeats were answered, but no probe.
+
+        A rejection comes at once, and an acknowledgement after a sync. So its disk is stalling, and
+        its clients need the next entries. If that guess is wrong, it rejects them.
+        """
+        self.unanswered_count += 1
+        if self.unanswered_count > patience and not self.inflights.is_full:
+            self.next = max(self.next, self.probe_end + 1)
+            self.is_stalled, self.is_probe_sent = True, False
 
     def become_snapshot(self, snapshot_index: Index) -> None:
         """The follower needs entries that are gone; wait until the state has arrived."""
@@ -154,10 +174,11 @@ class Progress:
                 return False
             self.become_probe()
             return True
+        self.unanswered_count = 0
         if self.next - 1 != rejected:
             return False
         self.next = max(min(rejected, hint + 1), self.match + 1)
-        self.is_probe_sent = False
+        self._reset_probe()
         return True
 
     def note_sent(self, message: Append) -> None:
@@ -166,17 +187,22 @@ class Progress:
         last = message.prev_index + len(entries)
         self.sent_commit = max(self.sent_commit, min(message.commit, last))
         if self.state is not ProgressState.REPLICATE:
-            self.is_probe_sent = True
+            self.is_probe_sent, self.probe_end = True, max(self.probe_end, last)
         elif entries:
             self.next = last + 1
+        if entries:
             self.inflights.add(last, message.size_bytes)
 
+    def _reset_probe(self) -> None:
+        self.is_probe_sent = self.is_stalled = False
+        self.probe_end = self.unanswered_count = 0
+        self.inflights.clear()
+
     def _reset_flow(self) -> None:
-        self.is_probe_sent = False
+        self._reset_probe()
         self.snapshot_index = 0
         self.hold_index = 0
         self.reading_after = -1
-        self.inflights.clear()
 
 
 def find_successor(voters: Iterable[MemberId], progress: Mapping[MemberId, Progress]) -> MemberId:

@@ -1,4 +1,4 @@
-"""A member that applies a large change takes no ticks and no messages, but signals that it lives."""
+"""Members that are slow: they apply a large change, catch up, or wait for their disk."""
 
 import pytest
 
@@ -55,3 +55,18 @@ def test_a_follower_catches_up_by_one_large_message_per_step(cluster):
         cluster.run("deliver 1>2\ndeliver 2>1\ndeliver 1>3\nsync 3\ndeliver 3>1")
     leader, behind = (cluster.members[number].replica.views for number in (1, 3))
     assert behind.applied_index == leader.applied_index
+
+
+@pytest.mark.parametrize("fault", ["stall", "drop"])
+def test_a_follower_that_answers_no_probe_gets_the_next_entries(cluster, fault):
+    """Its disk stalls during a change of leader, or it discards entries for a while."""
+    cluster.run("hold 1\ntransfer 1 2\nstabilize")
+    stalled, leader = (cluster.members[number].replica.views for number in (1, 2))
+    for _ in range(15):
+        cluster.run("propose 2 a\nstabilize\ntick 2\ndeliver 2>1\ndeliver 1>2")
+        cluster.run("drop 2>1" if fault == "drop" else "stabilize")
+    cluster.run("tick 2\nstabilize\n" * 3)
+    assert stalled.applied_index == leader.applied_index > 15
+    assert leader.progress()[1].match == 0, "nothing counts before it is synced"
+    cluster.run("release 1\nstabilize")
+    assert leader.progress()[1].match == leader.last_index

@@ -93,6 +93,9 @@ def test_a_leader_whose_disk_hangs_gives_leadership_away(tmp_path: Path, size: i
             with cluster.client(others) as client:
                 assert client.lease_keep_alive(kept) == 10
                 assert client.get(b"kept") == b"v"
+            with cluster.client([cluster.endpoints[position]]) as client:
+                client.put(b"through", b"the former leader")
+                assert client.get(b"through") == b"the former leader"
         wait_for(lambda: leader_of(cluster) != position, 20, "it follows again")
         cluster.wait_healthy()
         writer.wait_acknowledged(50, timeout_s=20)
