@@ -28,6 +28,7 @@ from etcdwire.texts.json_v3 import (
 )
 from raftkv.api.calls import BodyWriter, BufferedBody, LongCall
 from raftkv.api.dispatch import DEADLINE_EXCEEDED, Client, Dispatcher, OpenCall
+from raftkv.api.large_json import translate
 from raftkv.api.measures.counters import Outcome
 from raftkv.api.pages.http import (
     JSON,
@@ -41,6 +42,7 @@ from raftkv.api.pages.http import (
 from raftkv.api.scheduler import Scheduler, Timer
 from raftkv.api.services import BY_GATEWAY, Streamed
 from raftkv.api.settings import Limits
+from raftkv.store.host import StoreHost
 
 _TOKEN_COOKIE: Final = re.compile(rb"(?:^|;) *token=([^; ]+)")
 
@@ -52,6 +54,7 @@ class Gateway:
     dispatcher: Dispatcher
     scheduler: Scheduler
     limits: Limits
+    host: StoreHost
 
     def handle(self, request: HttpRequest, reply: HttpReply) -> None:
         """Serve one request for a path of ``BY_GATEWAY``."""
@@ -73,9 +76,11 @@ class Gateway:
             timeout_s = _read_timeout(request)
             message = self.to_protobuf(method.request, request.body)
         except ApiError as error:
-            _JsonCall(reply, method.response, dispatcher.count(method.path)).fail(error)
+            _JsonCall(reply, method.response, dispatcher.count(method.path), self.host).fail(error)
             return
-        call = _JsonCall(reply, method.response, dispatcher.count(method.path, len(message)))
+        call = _JsonCall(
+            reply, method.response, dispatcher.count(method.path, len(message)), self.host
+        )
         if timeout_s is not None:
             call.set_deadline(self.scheduler, timeout_s)
         dispatcher.call(client, method, request.headers, [(call, message, None)])
@@ -126,7 +131,7 @@ class Gateway:
         self, client: Client, method: Streamed, request: HttpRequest, reply: HttpReply
     ) -> None:
         """Pass on each JSON document of the body when it is whole."""
-        stream = _JsonStream(reply, method.response, self.dispatcher.count(method.path))
+        stream = _JsonStream(reply, method.response, self.dispatcher.count(method.path), self.host)
         try:
             timeout_s = _read_timeout(request)
         except ApiError as error:
@@ -215,12 +220,14 @@ def _expire(find_call: Callable[[], _Counted | None]) -> None:
 class _JsonCall(_Counted):
     """A unary call whose answer is JSON."""
 
-    __slots__ = ("_give_up", "_has_begun", "_is_waiting", "_reply", "_response")
+    __slots__ = ("_give_up", "_has_begun", "_host", "_is_waiting", "_reply", "_response")
     identity: Final = None
 
-    def __init__(self, reply: HttpReply, response: type[Message], outcome: Outcome) -> None:
+    def __init__(
+        self, reply: HttpReply, response: type[Message], outcome: Outcome, host: StoreHost
+    ) -> None:
         super().__init__(outcome)
-        self._reply = reply
+        self._reply, self._host = reply, host
         self._response = response
         self._is_waiting = False
         self._has_begun = False
@@ -276,7 +283,7 @@ class _JsonCall(_Counted):
             return
         self.outcome.totals.sent_bytes += len(body)
         self.count_end()
-        self._reply.respond(200, (JSON,), dumps(decode(self._response, body)))
+        self._reply.respond(200, (JSON,), translate(self._response, body, self._host.on_progress))
 
     def fail(self, error: ApiError) -> None:
         if not self._is_counted:
@@ -338,9 +345,11 @@ def _compact(document: object) -> bytes:
 class _JsonStream(_Counted):
     """A streamed answer (``calls.OutStream``): one ``{"result": ...}`` document a line."""
 
-    def __init__(self, reply: HttpReply, response: type[Message], outcome: Outcome) -> None:
+    def __init__(
+        self, reply: HttpReply, response: type[Message], outcome: Outcome, host: StoreHost
+    ) -> None:
         super().__init__(outcome)
-        self._reply = reply
+        self._reply, self._host = reply, host
         self._response = response
         self.pending_bytes = reply.pending_bytes
         self._has_started = False
@@ -355,7 +364,8 @@ class _JsonStream(_Counted):
         totals = self.outcome.totals
         totals.sent += 1
         totals.sent_bytes += len(body)
-        self._send_line(200, {"result": to_json(decode(self._response, body))})
+        result = translate(self._response, body, self._host.on_progress)
+        self._send_line(200, b'{"result":%b}' % result)
 
     def send_framed(self, data: bytes) -> int:
         self.send(data[5:])
@@ -374,7 +384,8 @@ class _JsonStream(_Counted):
             respond_error(self._reply, error)
             return
         if error is not None:
-            self._send_line(HTTP_STATUS[error.code], _stream_error_body(error))
+            text = json.dumps(_stream_error_body(error), separators=(",", ":"))
+            self._send_line(HTTP_STATUS[error.code], text.encode())
         elif not self._has_started:
             self._reply.start(200, (JSON,))
         self._reply.finish()
@@ -382,11 +393,11 @@ class _JsonStream(_Counted):
     def expire(self) -> None:
         self.finish(DEADLINE_EXCEEDED)
 
-    def _send_line(self, status: int, document: dict[str, Any]) -> None:
+    def _send_line(self, status: int, document: bytes) -> None:
         if not self._has_started:
             self._has_started = True
             self._reply.start(status, (JSON,))
-        self._reply.send(json.dumps(document, separators=(",", ":")).encode() + b"\n")
+        self._reply.send(document + b"\n")
 
 
 def _stream_error_body(error: ApiError) -> dict[str, Any]:

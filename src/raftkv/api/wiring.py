@@ -124,7 +124,7 @@ def build_api(
     )
     http = HttpRouter(
         v2,
-        Gateway(dispatcher, scheduler, limits),
+        Gateway(dispatcher, scheduler, limits, local.store_host),
         Dashboard(consensus, state, local, metrics, backend, peers, authorizer, scheduler, samples, settings),
         HealthChecks(consensus, state, admission, standby, metrics),
         MetricSources(metrics, consensus, state, local, machine.unflushed, backend, quota, standby, peers, watch, limits),

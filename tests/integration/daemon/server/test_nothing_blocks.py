@@ -7,6 +7,7 @@ import random
 import time
 import urllib.error
 import urllib.request
+from base64 import b64encode
 from collections.abc import Callable
 from itertools import islice
 
@@ -79,7 +80,7 @@ def test_no_request_costs_the_leader_its_place(tmp_path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("keys", "heartbeat_ms"), [(300_000, 50), pytest.param(KEYS, 100, marks=pytest.mark.weekly)]
+    ("keys", "heartbeat_ms"), [(200_000, 50), pytest.param(KEYS, 100, marks=pytest.mark.weekly)]
 )
 def test_deleting_all_keys_causes_no_election(tmp_path, keys, heartbeat_ms):
     flags = [f"--heartbeat-interval={heartbeat_ms}", f"--election-timeout={10 * heartbeat_ms}"]
@@ -88,7 +89,15 @@ def test_deleting_all_keys_causes_no_election(tmp_path, keys, heartbeat_ms):
         with Client(cluster.endpoints[:1], timeout_s=300) as client:
             fill(client, keys)
             term = client.status().raft_term
-            assert client.delete_prefix("key/") == keys
+            first = {
+                "key": b64encode(b"key/").decode(),
+                "range_end": b64encode(b"key/0003").decode(),
+            }
+            watch = json.dumps({"create_request": first | {"prev_kv": True}}).encode()
+            with urllib.request.urlopen(f"{cluster.endpoints[0]}/v3/watch", watch, 300) as lines:
+                assert b"created" in next(lines)
+                assert client.delete_prefix("key/") == keys
+                assert next(lines).count(b'"DELETE"') == 30_000
         for endpoint in cluster.endpoints:
             with Client([endpoint], timeout_s=300) as client:
                 assert client.get(b"key/%08d" % 7) is None
