@@ -212,11 +212,15 @@ def compare(fault: Fault, keys: int, seconds: float, rounds: int) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=10, help="of each round, at least")
-    parser.add_argument("--keys", type=int, default=100_000, help="also scales leases and flood")
-    parser.add_argument("--faults", default=",".join(FAULTS), help="default: %(default)s")
-    parser.add_argument("--no-table", action="store_true")
+    parser.add_argument("--rounds", type=int, default=3, help="for each engine (default: 3)")
+    parser.add_argument(
+        "--seconds", type=float, default=10, help="of each round, at least (default: 10)"
+    )
+    parser.add_argument(
+        "--keys", type=int, default=100_000, help="also scales leases and flood (default: 100000)"
+    )
+    parser.add_argument("--faults", default=",".join(FAULTS), help=f"some of: {', '.join(FAULTS)}")
+    parser.add_argument("--no-table", action="store_true", help="print only; write no file")
     a = parser.parse_args()
     if not set(a.faults.split(",")) <= FAULTS.keys():
         parser.error(f"--faults takes some of {', '.join(FAULTS)}, not {a.faults}")

@@ -279,6 +279,7 @@ class _Daemon:
     async def _open_after_catch_up(self) -> None:
         """Until a connection is accepted, gRPC clients send their requests to the other members."""
         member, election_s = self._member, self._config.election_ms / 1000
+        _LOG.info("catching up with the leader: client connections wait meanwhile")
         await member.readiness.wait_for_catch_up(election_s, lambda: member.store.space.is_full)
         if not self._is_stopping:
             await self._listen("client")
