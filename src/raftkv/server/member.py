@@ -188,6 +188,7 @@ def build_member(
         (beat_ms, systemd.update),
         (TELL_TIME_MS, peers.share_time),
         (1000, driver.check_disk_space),
+        (1000, peers.replace_silent_links),
         (1000, partial(url_file.poll, polling, peers.follow_membership)),
         (1000, OwnUrls(driver, peers, config.name).tick),
         (1000, partial(leave_slow_disk, SlowDisk(config.election_ms), driver, peers, metrics)),

@@ -226,6 +226,8 @@ class PeerConnection(asyncio.Protocol):
             way_back = WayBack(self._transport, read_level(introduction), self._close)
             offered = way_back if introduction.get("way_back") else None
             self._host.incoming_opened(self._sender, read_urls(introduction), self._close, offered)
+            if introduction.get("redial"):
+                self._host.redial(self._sender)
         if rest:
             self.data_received(rest)
 

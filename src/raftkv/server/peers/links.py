@@ -101,6 +101,9 @@ class PeerHost(MemberIds, Protocol):
     ) -> None:
         """A peer connected for its messages; ``urls`` is where it says that it can be reached."""
 
+    def redial(self, member_id: MemberId) -> None:
+        """A peer says that our answers do not arrive."""
+
     def incoming_closed(self, member_id: MemberId, close: Close) -> None:
         """Such a connection ended."""
 
@@ -188,7 +191,7 @@ class PeerLink(asyncio.Protocol):
         self._held_timer: asyncio.TimerHandle | None = None
         self._delay_s = RECONNECT_FIRST_S
         self._attempt = 0
-        self._is_closed = False
+        self._is_closed = self._asks_to_redial = False
         self._task: asyncio.Task[None] | None = None
         self._probing: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -300,6 +303,7 @@ class PeerLink(asyncio.Protocol):
         self._timer = self._loop.call_later(CONNECT_TIMEOUT_S, self._give_up)
         self._named = self._list_own_urls()
         more = {"urls": self._named, "way_back": self._reads_messages}
+        more["redial"], self._asks_to_redial = self._asks_to_redial, False
         transport.write(hello("messages", self._host, self._member_id, more))
 
     def _list_own_urls(self) -> tuple[str, ...]:
@@ -310,6 +314,13 @@ class PeerLink(asyncio.Protocol):
         """End a connection that stands, so that the peer judges our introduction again."""
         if self._transport is not None and self._is_accepted:
             self._transport.close()
+
+    def replace_silent(self, *, asks_peer: bool) -> None:
+        """Dial again. If it is unclear which direction is silent, ask the peer to do the same."""
+        if self._transport is not None and self._is_accepted:
+            self._say(f"a connection with peer {self._member_id:x} is silent: connecting again")
+            self._asks_to_redial = asks_peer
+            self._transport.abort()
 
     def follow_own_urls(self) -> None:
         """Connect anew if we have a URL that the peer was not told: only an introduction names it.

@@ -21,6 +21,7 @@ from raftkv.raft.messages import (
     LeaderTime,
     LeaseAsk,
     Message,
+    PreVote,
     ReadIndex,
     TransferRequest,
 )
@@ -49,6 +50,7 @@ STRANGERS_MAX: Final = 8
 FAR_S: Final = 0.01
 """A round trip that takes longer is counted as a long way: a disk syncs in less."""
 DISTANCE_SAMPLES: Final = 8
+UNANSWERED_MAX_S: Final = 20
 _QUESTIONS: Final = frozenset({Forward, ReadIndex, LeaseAsk, TransferRequest})
 """What a member sends because one of its clients waits."""
 _REMOVED: Final = "this member was removed from the cluster"
@@ -120,6 +122,7 @@ class Peers:
         self._known = {member.member_id: member for member in known}
         self._told: dict[MemberId, tuple[str, ...]] = {}
         """Where callers say that they can be reached."""
+        self._unanswered_s: dict[MemberId, int] = {}
         self._far: set[MemberId] = set()
         self._changed_at = replica.applied_index
         """The membership has not changed since this index."""
@@ -192,6 +195,19 @@ class Peers:
     def send(self, messages: Sequence[tuple[MemberId, Message]]) -> None:
         """Send one step's messages."""
         send_all(self._links, messages)
+
+    def replace_silent_links(self) -> None:
+        """Call this each second. TCP does not notice a hung tunnel or proxy, but heartbeats do."""
+        limit_s = max(UNANSWERED_MAX_S, self._owner.config.election_ms // 1000)
+        followers = self._replica.progress().keys() & self._links.keys()
+        self._unanswered_s = {one: self._unanswered_s.get(one, 0) + 1 for one in followers}
+        for member_id, seconds in self._unanswered_s.items():
+            if seconds % limit_s == 0:
+                self._links[member_id].replace_silent(asks_peer=True)
+
+    def redial(self, member_id: MemberId) -> None:
+        if member_id in self._links:
+            self._links[member_id].replace_silent(asks_peer=False)
 
     def step_down(self) -> None:
         """See ``SnapshotTraffic``."""
@@ -303,6 +319,8 @@ class Peers:
     def receive_messages(self, sender: MemberId, messages: list[Message]) -> None:
         """Note what the messages say about the peer, and pass them on."""
         received: list[Input] = [] if messages else [Receiving(sender)]
+        if not messages or type(messages[0]) is not PreVote:  # a campaigner does not hear us
+            self._unanswered_s[sender] = 0
         for message in messages:
             if type(message) is HeartbeatReply:
                 self._note_round_trip(sender, message.round_id)

@@ -13,10 +13,11 @@ import pytest
 
 from kvclient import Client
 from tests.conformance.api.runner import Server
+from tests.kit.client_link import ClientLink
 from tests.kit.relayed_cluster import RelayedCluster
-from tests.kit.servers import PATIENT_S, Process, free_ports, is_healthy
+from tests.kit.servers import PATIENT_S, Cluster, Process, free_ports, is_healthy
 from tests.kit.tls_cluster import TlsCluster
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import assert_within, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -48,6 +49,25 @@ def test_a_large_put_at_10_mbit_costs_no_election_and_no_error(
             )
             assert large.result()
             assert client.status().raft_term == term
+
+
+@pytest.mark.parametrize("direction", ["to", "from"])
+def test_a_connection_through_a_hung_tunnel_is_replaced(tmp_path, direction):
+    """The tunnel's kernel acknowledges everything."""
+    with ExitStack() as stack:
+        cluster = stack.enter_context(Cluster("raftkv", tmp_path, size=3))
+        leader, follower, _ = cluster.members
+        caller, called = (leader, follower) if direction == "to" else (follower, leader)
+        tunnel = stack.enter_context(ClientLink(called.peer_url))
+        (tmp_path / "urls").write_text(f"{called.name}={tunnel.url}\n")
+        caller.stop()
+        caller.arguments.append(f"--peer-urls-file={tmp_path / 'urls'}")
+        caller.start()
+        cluster.wait_healthy()
+        cluster.lead(leader)
+        tunnel.silence()
+        assert not is_healthy(follower.client_url)
+        assert_within(lambda: is_healthy(follower.client_url), 30, "the follower serves again")
 
 
 def hide_peer_port(member: Process) -> None:
