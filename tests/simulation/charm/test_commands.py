@@ -50,7 +50,9 @@ def tell_pair(seed: int, rules: Rules = Rules()) -> tuple[World, Operator]:  # n
         live(world, operator, world.rng.randrange(60))
     operator.type(first)
     live(world, operator, world.rng.choice([0, 0, 1, 3, 8, 20, 40]))
+    founder = world.app.claim.unit if world.app.claim else None
     operator.type(second)
+    is_deposed = founder not in {None, world.leader} and world.units[founder].is_dying
     live(world, operator, 60)
     for unit in world.staying:
         if unit.is_paused:
@@ -58,6 +60,11 @@ def tell_pair(seed: int, rules: Rules = Rules()) -> tuple[World, Operator]:  # n
                 world.end(unit)
             unit.is_paused, unit.wake_at_s = False, world.now_s
     settle(world)
+    if is_deposed and world.staying and not world.clusters:  # only a leader can release its claim
+        assert all("bootstrap-again" in unit.last_report.message for unit in world.staying)
+        operator.type("bootstrap-again")
+        live(world, operator, 60)
+        settle(world)
     return world, operator
 
 
@@ -88,6 +95,12 @@ def test_two_commands_in_a_row_lose_nothing(batch: int) -> None:
         world, operator = tell_pair(seed)
         fault = find_fault(world, operator)
         assert not fault, f"{fault}\n{explain(seed, world)}"
+
+
+def test_bootstrap_again_replaces_a_founder_that_was_removed_and_deposed():
+    world, operator = tell_pair(13464082)
+    assert "--- bootstrap-again" in world.trace
+    assert not find_fault(world, operator)
 
 
 @pytest.mark.parametrize("then", ["restore cancel", "remove by force"])
