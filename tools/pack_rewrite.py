@@ -101,6 +101,7 @@ def rewrite(source: str, extended: Collection[str] = ()) -> str:
     """Return the module to compile. Interpreted modules inherit from the classes in `extended`."""
     module = ast.parse(source)
     _refuse_nested_functions(module)
+    _refuse_shared_error_names(module)
     _mark_constants(module)
     for node in [one for one in module.body if isinstance(one, ast.ClassDef)]:
         _expand_data_class(node)
@@ -124,6 +125,20 @@ def _refuse_nested_functions(module: ast.Module) -> None:
             if isinstance(inner, kinds) and inner is not outer:
                 name = f"{outer.name}.{inner.name}"
                 raise ValueError(f"{name} would leak memory: use a lambda or functools.partial")
+
+
+def _refuse_shared_error_names(module: ast.Module) -> None:
+    """A compiled variable has the type of its first clause, so the second would raise `TypeError`."""
+    kinds = ast.FunctionDef | ast.AsyncFunctionDef
+    for function in (node for node in ast.walk(module) if isinstance(node, kinds)):
+        types: dict[str, str] = {}
+        for node in ast.walk(function):
+            if isinstance(node, ast.ExceptHandler) and node.name and node.type:
+                caught = ast.unparse(node.type)
+                if types.setdefault(node.name, caught) != caught:
+                    raise ValueError(
+                        f"{function.name} catches two types as {node.name}: rename one"
+                    )
 
 
 def _must_come_first(node: ast.stmt) -> bool:

@@ -42,3 +42,10 @@ def test_rewritten_data_class_behaves_like_the_original(change, tmp_path):
 def test_nested_function_is_refused():
     with pytest.raises(ValueError, match=r"serve\.respond would leak memory"):
         TOOL["rewrite"]("def serve():\n    def respond(): pass\n    return respond")
+
+
+def test_two_except_clauses_may_not_share_a_name():
+    source = "def f():\n try: pass\n except KeyError as error: pass\n except OSError as {}: pass"
+    assert "as other" in TOOL["rewrite"](source.format("other"))
+    with pytest.raises(ValueError, match="f catches two types as error"):
+        TOOL["rewrite"](source.format("error"))

@@ -219,8 +219,8 @@ class _Requests:
             return
         try:
             self.handler.receive(message)
-        except DecodeError as error:
-            self.refuse(to_api_error(error))
+        except DecodeError as malformed:
+            self.refuse(to_api_error(malformed))
         except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
             self.stream.finish(to_api_error(error))
 

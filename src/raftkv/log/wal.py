@@ -525,8 +525,8 @@ def has_lock(directory: Path) -> bool:
 def _take_lock(directory: Path) -> int:
     try:
         descriptor = os.open(directory / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    except FileNotFoundError as error:
-        raise StorageError(f"{directory}: there is no log") from error
+    except FileNotFoundError as missing:
+        raise StorageError(f"{directory}: there is no log") from missing
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:

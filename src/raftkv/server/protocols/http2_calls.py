@@ -300,8 +300,8 @@ class Http2Calls:
         reply = PlainReply(self, stream_id, is_head=head.method == b"HEAD")
         try:
             path, query = split_target(head.path.decode("latin-1"))
-        except ValueError as error:
-            reply.respond(400, (TEXT,), f"400 Bad Request: {error}\n".encode())
+        except ValueError as malformed:
+            reply.respond(400, (TEXT,), f"400 Bad Request: {malformed}\n".encode())
             return
         request = HttpRequest(
             head.method.decode("latin-1"),
