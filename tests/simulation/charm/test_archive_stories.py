@@ -47,8 +47,10 @@ from tests.kit.sweeps import SWEEP, list_seeds, long_after_first
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 
 SEEDS = 8 * SWEEP
-FAILED_ONCE = 15251768
-"""In a copied bucket, a former cluster's renamed snapshot hid the current cluster."""
+FAILED_ONCE = {
+    15251768: "in a copied bucket, a former cluster's renamed snapshot hid the current cluster",
+    13844522: "pruning changes the positions in the list of ranges",
+}
 STEPS = 25
 KEPT = 3
 POINTS = 8
@@ -246,8 +248,12 @@ class Story:
         self.store.delete(twins)
         assert copy in self.store.objects
         kept = sorted(name for name in self.snapshots if "/kept-" not in name)[-KEPT:]
-        for one, left in zip(before, self.archive.list_continued(), strict=False):
-            assert one.base.snapshot_id not in kept or one.last_revision == left.last_revision
+        left = {
+            (one.base, one.history): one.last_revision for one in self.archive.list_continued()
+        }
+        for one in before:
+            if one.base.snapshot_id in kept:
+                assert left.get((one.base, one.history)) == one.last_revision
 
     def check(self, found: Restorable, folder: Path) -> None:
         folder.mkdir()
@@ -373,7 +379,7 @@ def _derive_keys_quickly(monkeypatch):
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
 
 
-@long_after_first("seed", sorted({*list_seeds(SEEDS), FAILED_ONCE}))
+@long_after_first("seed", sorted({*list_seeds(SEEDS), *FAILED_ONCE}))
 def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path):
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
