@@ -54,6 +54,9 @@ class PlainMachine(Container):
             self._kill_runs()
         return ""
 
+    def join_command(self) -> list[str]:
+        return []
+
     def _inside(self, text: str) -> str:
         return text.replace(JUJU, f"{self.root}{JUJU}")
 

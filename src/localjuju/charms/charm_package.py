@@ -27,6 +27,7 @@ class Package:
     options: dict[str, Any]
     actions: dict[str, Any]
     bases: list[str] = field(default_factory=list)
+    architectures: frozenset[str] = frozenset()
 
 
 def read_package(path: Path) -> Package:
@@ -43,12 +44,17 @@ def read_package(path: Path) -> Package:
                     raise JujuError(f"charm file {name!r} lies outside the charm")
             options = check_options(_map(archive, names, "config.yaml"))
             actions = check_actions(_map(archive, names, "actions.yaml") or {})
-            bases = check_bases(_map(archive, names, "manifest.yaml"), metadata)
+            manifest = _map(archive, names, "manifest.yaml")
+            bases = check_bases(manifest, metadata)
     except (zipfile.BadZipFile, IsADirectoryError):
         raise JujuError(f"{str(path)!r} is not a packed charm") from None
     except FileNotFoundError:
         raise JujuError(f"no charm was found at {str(path)!r}") from None
-    return Package(metadata["name"], metadata, options, actions, bases)
+    assert manifest is not None
+    architectures = frozenset(
+        name for base in manifest["bases"] for name in base.get("architectures") or []
+    )
+    return Package(metadata["name"], metadata, options, actions, bases, architectures)
 
 
 def _load(archive: zipfile.ZipFile, names: set[str], member: str) -> Any:

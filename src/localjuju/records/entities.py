@@ -20,6 +20,7 @@ class Status:
     data: dict[str, Any] = field(default_factory=dict)
 
 
+STRICT_KEY = "localjuju-strict"
 VERSIONS_KEY = "localjuju-versions"
 VERSIONS = "3.6,4.0"
 """What a new model is as strict as: where these differ, what one refuses is refused."""
@@ -48,6 +49,11 @@ class Model:
         """
         versions = str(self.config.get(VERSIONS_KEY, "3.6"))
         return any(version.strip().startswith("4") for version in versions.split(","))
+
+    @property
+    def is_strict(self) -> bool:
+        """Say whether logins, mount points and subordinates follow a real controller's rules."""
+        return bool(self.config.get(STRICT_KEY, False))
 
     @property
     def has_races(self) -> bool:

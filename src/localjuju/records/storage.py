@@ -5,10 +5,11 @@ This file decides and records; ``agent`` and ``machines`` make directories and m
 
 import math
 import re
+import uuid
 from typing import Any, NamedTuple
 
 from localjuju.errors import JujuError
-from localjuju.records.entities import Records, Storage, Unit
+from localjuju.records.entities import Model, Records, Storage, Unit
 from localjuju.resolver.state import ALIVE, DEAD, DYING
 
 PROVIDERS = ("hostdir", "loop", "rootfs", "tmpfs")
@@ -105,6 +106,13 @@ def location_of(store: dict[str, Any], identifier: str) -> str:
     return base if high == 1 else f"{base}/{identifier}"
 
 
+def _name_mount(model: Model, identifier: str) -> str:
+    """Juju 4.0 names a mount point by the UUID of its attachment (juju/juju#21008)."""
+    if not (model.is_strict and model.wants_juju_4):
+        return identifier
+    return str(uuid.uuid5(uuid.UUID(model.uuid), str(model.take_number("attachment"))))
+
+
 def create_for_unit(records: Records, unit: Unit, now: float) -> None:
     """Make the instances that the application's directives and the charm ask for."""
     app = records.applications[unit.app]
@@ -175,7 +183,7 @@ def _make(records: Records, unit: Unit, name: str, what: tuple[str, int], now: f
         size_mib=size,
         owner=unit.app,
         unit=unit.name,
-        location=location_of(store, identifier),
+        location=location_of(store, _name_mount(records.model, identifier)),
         provider=provider,
         directory=directory,
         kind=str(store.get("type", "filesystem")),
@@ -223,7 +231,7 @@ def attach(records: Records, item: Storage, unit: Unit, now: float) -> None:
     item.unit = unit.name
     item.attachment_life = ALIVE
     item.provisioned = False
-    item.location = location_of(store, item.id)
+    item.location = location_of(store, _name_mount(records.model, item.id))
     item.since = now
 
 

@@ -47,6 +47,12 @@ def store_charm(host: ModelHost, package: Path, *, upload: bool = False) -> Char
     declared = charm_package.read_package(package)
     digest = hashlib.sha256(package.read_bytes()).hexdigest()
     with host.book.change() as records:
+        is_subordinate = charm_package.is_subordinate(declared.metadata)
+        if records.model.is_strict and is_subordinate and len(declared.architectures) > 1:
+            raise JujuError(
+                f"subordinate charm {go_quote(declared.name)} declares several architectures "
+                f"({', '.join(sorted(declared.architectures))}): pack it for one"
+            )
         for charm in records.charms.values():
             if not upload and charm.name == declared.name and charm.source == digest:
                 return charm

@@ -7,7 +7,7 @@ from localjuju.cli.session import Session
 from localjuju.cli.status.rendering import emit, iso, table
 from localjuju.errors import JujuError
 from localjuju.records import deployment
-from localjuju.records.entities import VERSIONS_KEY, Application, Charm
+from localjuju.records.entities import STRICT_KEY, VERSIONS_KEY, Application, Charm
 from localjuju.records.network.addresses import NETWORK_KEY
 from localjuju.records.network.spaces import SPACES_KEY, list_spaces
 from localjuju.records.secrets import parse_duration
@@ -33,6 +33,7 @@ MODEL_DEFAULTS: dict[str, Any] = {
     "localjuju-peer-app-echo": True,
     "localjuju-races": False,
     "localjuju-retry-seconds": 5,
+    STRICT_KEY: False,
     VERSIONS_KEY: "3.6",
     "logging-config": "<root>=INFO",
     "no-proxy": "127.0.0.1,localhost,::1",

@@ -13,6 +13,7 @@ from localjuju.text.formats import go_quote
 from localjuju.units.hook_tools.flags import option, switch
 
 SSH_OPTIONS_WITH_VALUE = set("bcDEeFIiJLlmOopQRSWw")
+SSH_FAILED = 255
 
 
 def keeper_of(host: ModelHost, target: str) -> MachineKeeper:
@@ -49,6 +50,19 @@ def _strip_model(session: Session, flags_with_value: set[str]) -> list[str]:
         else:
             break
     return words
+
+
+def _find_refusal(host: ModelHost, user: str, target: str) -> str:
+    """Return what ssh prints if a strict model's machine has no key for this user.
+
+    Juju installs keys only for ubuntu, and 4.0 gives a new model none (juju/juju#21159).
+    """
+    with host.book.read() as records:
+        model = records.model
+        has_key = user == "ubuntu" and (bool(model.ssh_keys) or not model.wants_juju_4)
+        if has_key or not model.is_strict:
+            return ""
+    return f"{user}@{target}: Permission denied (publickey)."
 
 
 def _login(keeper: MachineKeeper, user: str) -> list[str]:
@@ -92,6 +106,9 @@ def ssh(session: Session) -> int:
     if words and words[0] == "--":
         words.pop(0)
     keeper = keeper_of(session.host(), target)
+    if refusal := _find_refusal(session.host(), user, target):
+        session.err(f"{refusal}\n")
+        return SSH_FAILED
     # Like ssh, the words are joined by blanks and read by the user's shell over there.
     command = ["bash", "-c", " ".join(words)] if words else ["bash", "-l"]
     return session.become([*_login(keeper, user), *command])
@@ -133,7 +150,11 @@ def _place(host: ModelHost, text: str) -> Place | None:
     if not colon or head.startswith((".", "/")):
         return None
     user, at, target = head.rpartition("@")
-    return keeper_of(host, target), user if at else "ubuntu", path
+    user = user if at else "ubuntu"
+    keeper = keeper_of(host, target)
+    if refusal := _find_refusal(host, user, target):
+        raise JujuError(f"exit status {SSH_FAILED} ({refusal})")
+    return keeper, user, path
 
 
 def _copy(

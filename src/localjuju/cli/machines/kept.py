@@ -1,4 +1,4 @@
-"""Constraints and SSH keys: stored and shown, without effect."""
+"""Constraints and SSH keys: stored and shown. Only a strict model asks for a key."""
 
 import base64
 import hashlib
@@ -69,7 +69,7 @@ def ssh_keys(session: Session) -> int:
 
 
 def add_ssh_key(session: Session) -> int:
-    """Keep ssh keys; logins need none here."""
+    """Keep ssh keys; only a strict model needs one for logins."""
     args = arguments(session, least=1, missing="no ssh key specified")
     with session.book().change() as records:
         for key in args.positional:
