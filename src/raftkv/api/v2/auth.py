@@ -24,6 +24,7 @@ from raftkv.replica.state.replicated import ReplicatedState
 
 PREFIX: Final = "/v2/auth/"
 _ERRORS: Final = 400
+_ROOT_WAS_REVOKED: Final = f"auth: Revoking ungranted role {ROOT} for user {ROOT}"
 _USER_FIELDS: Final[dict[str, type]] = {
     "user": str,
     "password": str,
@@ -121,9 +122,21 @@ class V2AuthService:
         except ApiError as error:
             self._respond(reply, 409, {"message": error.message})
             return
-        data = json.dumps(body, separators=(",", ":"), sort_keys=True).encode()
-        waiter = OnResult(partial(self._applied, request, reply), partial(self._reject, reply))
-        self.access.propose_checked(request, encode_v2_auth(op, data), waiter)
+        applied = partial(self._applied, request, reply, body)
+        waiter = OnResult(applied, partial(self._reject, reply))
+        self.access.propose_checked(request, _encode(op, body), waiter)
+
+    def _retry(self, request: HttpRequest, reply: HttpReply) -> None:
+        self.access.admit(request, reply, lambda: self.handle(request, reply))
+
+    def _grant_root_and_retry(self, request: HttpRequest, reply: HttpReply) -> None:
+        """Let root lose its role once more: in etcd it always has one to revoke.
+
+        This takes an entry of its own, because earlier versions must apply each entry alike.
+        """
+        grant = _encode(V2AuthOp.PUT_USER, {"user": ROOT, "grant": [ROOT]})
+        waiter = OnResult(lambda _: self._retry(request, reply), partial(self._reject, reply))
+        self.access.propose_checked(request, grant, waiter)
 
     def _respond(self, reply: HttpReply, status: int, document: Any) -> None:
         body = b"" if document is None else json.dumps(document, separators=(",", ":")).encode()
@@ -136,11 +149,16 @@ class V2AuthService:
     def _reject(self, reply: HttpReply, rejection: Rejected) -> None:
         self._respond(reply, 503, {"message": f"etcdserver: {rejection.reason.value}"})
 
-    def _applied(self, request: HttpRequest, reply: HttpReply, result: object) -> None:
+    def _applied(
+        self, request: HttpRequest, reply: HttpReply, body: dict[str, Any], result: object
+    ) -> None:
         if isinstance(result, V2AuthError):
-            self._respond(reply, result.status, {"message": result.message})
+            if result.message == _ROOT_WAS_REVOKED and body["revoke"].count(ROOT) == 1:
+                self._grant_root_and_retry(request, reply)
+            else:
+                self._respond(reply, result.status, {"message": result.message})
         elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
-            self.access.admit(request, reply, lambda: self.handle(request, reply))
+            self._retry(request, reply)
         elif isinstance(result, ApiError):
             self.access.deny(reply)
         else:
@@ -149,6 +167,10 @@ class V2AuthService:
 
     def _get(self, reply: HttpReply, family: str, name: str) -> None:
         self._respond(reply, *_describe(self.state.v2_auth, family, name))
+
+
+def _encode(op: V2AuthOp, body: dict[str, Any]) -> bytes:
+    return encode_v2_auth(op, json.dumps(body, separators=(",", ":"), sort_keys=True).encode())
 
 
 def _read(family: str, data: bytes) -> dict[str, Any] | None:
