@@ -16,6 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         juju: ["3.6", "4.0"]
+        base: [ubuntu@22.04, ubuntu@24.04, ubuntu@26.04]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -24,10 +25,6 @@ jobs:
         run: |
           sudo snap install --classic concierge
           sudo concierge prepare --preset machine --juju-channel ${{ matrix.juju }}/stable
-      - name: Run the story, except the steps that need localjuju's faults
-        run: >-
-          ./run test tests/integration/etcd/test_three_units.py
-          -k 'not (reboots or lost_quorum or agent_has_restarted)'
+      - run: ./run test-juju
         env:
-          JUJU_FOR_TESTS: /snap/bin/juju
-          JUJU_STORAGE_POOL: rootfs # containers have no loop devices
+          JUJU_BASE: ${{ matrix.base }}

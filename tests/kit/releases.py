@@ -21,10 +21,10 @@ def unpack_release(commit: str, folder: Path, *paths: str) -> bool:
     return True
 
 
-def pack_release(commit: str = LAST_RELEASE) -> Path | None:
-    """Return the charm for this machine's Python; None in a clone without that commit."""
+def pack_release(commit: str = LAST_RELEASE, *, for_all_bases: bool = False) -> Path | None:
+    """Return the charm, by default for this machine's Python; None in a clone without that commit."""
     folder = ROOT / ".cache/releases" / commit
-    charm = folder / "dist/here/etcd.charm"
+    charm = folder / ("dist/etcd.charm" if for_all_bases else "dist/here/etcd.charm")
     if charm.exists():
         return charm
     (folder / ".cache").mkdir(parents=True, exist_ok=True)
@@ -33,5 +33,6 @@ def pack_release(commit: str = LAST_RELEASE) -> Path | None:
     wheels = folder / ".cache/pack"
     if not wheels.is_symlink():
         wheels.symlink_to(ROOT / ".cache/pack")
-    subprocess.run([sys.executable, "tools/pack.py", "--only", "here"], cwd=folder, check=True)
+    group = "offered" if for_all_bases else "here"
+    subprocess.run([sys.executable, "tools/pack.py", "--only", group], cwd=folder, check=True)
     return charm

@@ -5,11 +5,18 @@ import zipfile
 from pathlib import Path
 
 from kvclient import ClientTLS
+from localjuju.cli.status.model import ARCHITECTURE
+from tests.integration.etcd.controller import BASES
 
 TENANT_HOME = "/var/lib/etcd-tenant"
+AGENT_BASES = [
+    {"name": "ubuntu", "channel": base.partition("@")[2], "architectures": [ARCHITECTURE]}
+    for base in BASES.values()
+]
+"""A subordinate needs its principal's base, and Juju deploys none for two architectures."""
 AGENT = {
     "dispatch": "#!/bin/sh\n",
-    "manifest.yaml": "bases: [{name: ubuntu, channel: '24.04', architectures: [amd64, arm64]}]\n",
+    "manifest.yaml": json.dumps({"bases": AGENT_BASES}),
     "metadata.yaml": """\
 name: agent
 summary: Reads metrics

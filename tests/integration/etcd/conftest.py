@@ -14,6 +14,8 @@ from pathlib import Path
 import jubilant
 import pytest
 
+from tests.integration.etcd.controller import add_model, allow_ssh
+
 ROOT = Path(__file__).resolve().parents[3]
 ETCD = ROOT / "dist/etcd.charm"
 EASYRSA = ROOT / "dist/easyrsa.charm"
@@ -68,8 +70,9 @@ def open_model(network: str = NETWORK, spaces: str = "") -> Iterator[jubilant.Ju
             pytest.fail(f"{charm} is missing: ./run pack")
     model = Model(wait_timeout=TIMEOUT_S)
     name = f"test-{secrets.token_hex(4)}"
-    model.add_model(name, config={"localjuju-network": network, "localjuju-spaces": spaces})
+    add_model(model, name, {"localjuju-network": network, "localjuju-spaces": spaces})
     try:
+        allow_ssh(model)
         yield model
     finally:
         try:

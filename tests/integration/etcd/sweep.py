@@ -15,17 +15,20 @@ from functools import partial
 from pathlib import PurePosixPath
 
 from kvclient import Client, ClientTLS, KvClientError, RequestError
+from tests.integration.etcd.controller import BASE, IS_LOCAL
 from tests.integration.etcd.stories import CREDENTIALS, fetch_credentials, list_endpoints
 from tests.kit.sweeps import FIRST_SEED
 from tests.kit.waiting import wait_for
 
-LIST_FILES = r"""find /etc /opt /usr/local/bin /var/lib /var/log /home /var/lib/juju/storage/data/*/* \
+LIST_FILES = r"""find /etc /opt /usr/local/bin /var/lib /var/log /home {home}/* \
     -regextype egrep -regex '/var/(lib|log)/(juju|systemd|journal|dpkg|apt)|.*/(__pycache__|lost.found)' \
     -prune -o -print 2>/dev/null; true"""
 NOT_THE_CHARMS = re.compile(
     r"^/etc/(\w+-|needrestart|.*\.d|.*\.wants)$|juju[^/]*$|/\.[^/]*$|/cores\.conf$|/aside-"
 )
 """The distribution's backups and folders, Juju's files, half-written files, and what earlier tests left."""
+NAMED_BY_THE_CHARM = re.compile(r"etcd|raftkv|^/var/lib/juju/storage/")
+"""Real machines also differ in what cloud-init, snapd and automatic updates have written."""
 IN_A_TREE = re.compile(r"^/opt/[^/]+/[^/]+/|/data/member|/archive/[^/]+/|/etcd-snapshots/")
 STANDS_FOR_ITS_TREE = re.compile(
     r"(/bin/etcd|/raftkv/server/main\.py|/complete|/data\.mdb|/db|\.wal)$"
@@ -86,20 +89,22 @@ class Sweep:
 
     def _discover(self):
         before = set(self.juju.status().machines)
-        self.juju.cli("add-machine")
+        self.juju.cli("add-machine", *(["--base", BASE] if BASE else []))
         (blank,) = set(self.juju.status().machines) - before
         self.juju.wait(
             lambda now: now.machines[blank].juju_status.current == "started", successes=1
         )
 
         def list_new(script):
-            usual = self.juju.ssh(f"root@{blank}", script)
+            usual = self.juju.ssh(blank, f"sudo sh -c {shlex.quote(script)}")
             return sorted(set(self.run(script).splitlines()) - set(usual.splitlines()))
 
+        self.data = PurePosixPath(self.run("readlink /var/lib/etcd-charm/data").strip())
         previous = self.run("readlink -e /opt/*/previous || echo none").strip()
         self.paths = [
             path
-            for path in list_new(LIST_FILES)
+            for path in list_new(LIST_FILES.format(home=self.data.parent))
+            if IS_LOCAL or NAMED_BY_THE_CHARM.search(path)
             if not NOT_THE_CHARMS.search(path) and not path.startswith(previous)
             if not IN_A_TREE.search(path) or STANDS_FOR_ITS_TREE.search(path)
         ]
@@ -107,7 +112,6 @@ class Sweep:
         self.units = re.findall(
             r"^/etc/systemd/system/([^/@\n]+)$", "\n".join(self.paths), re.MULTILINE
         )
-        self.data = PurePosixPath(self.run("readlink /var/lib/etcd-charm/data").strip())
         self.juju.cli("remove-machine", blank, "--force", "--no-prompt")
 
     def _pause(self):

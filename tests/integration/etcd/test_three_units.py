@@ -5,6 +5,8 @@ From the refresh on, members have a worker process, as they do on more than two 
 
 Each unit's news runs a hook on every other unit. To save time, the steps with relations come last, on the
 one unit that is left. The manual's pages and `test_consumers` relate three units.
+
+`./run test-juju` runs the story on a real controller. It injects no faults, so three units remain.
 """
 
 import json
@@ -17,6 +19,7 @@ import pytest
 from kvclient import Client, RequestError
 from tests.integration.etcd.applications import TENANT_HOME, fetch_files, pack_agent, proxied
 from tests.integration.etcd.conftest import BUCKET, BUNDLE, CONSUMER, EASYRSA, ETCD, TENANT
+from tests.integration.etcd.controller import BASE, IS_LOCAL, OWN_BASE
 from tests.integration.etcd.programs import read_programs
 from tests.integration.etcd.stories import (
     WRITE_INTERVAL_S,
@@ -50,16 +53,28 @@ def wait_settled(juju, members, error=jubilant.any_error):
     return juju.wait(is_settled, error=error, successes=2)
 
 
+def wait_assigned(juju, app):
+    """Return the machine of an application's only unit. Juju assigns it after `deploy` returns."""
+
+    def find_machine(status):
+        return "".join(unit.machine for unit in status.apps[app].units.values())
+
+    return find_machine(juju.wait(find_machine, successes=1))
+
+
 @pytest.fixture(scope="module")
 def release():
-    return pack_release()
+    return pack_release(for_all_bases=BASE != OWN_BASE)
 
 
 @pytest.fixture(scope="module")
 def keys(juju, release, tmp_path_factory):
-    juju.model_config({"localjuju-lease-seconds": 5})
+    if IS_LOCAL:
+        juju.model_config({"localjuju-lease-seconds": 5})
+    elif OWN_BASE is None:
+        pytest.fail("no Ubuntu has this Python: remove .venv and dist, and set PYTHON=python3.12")
     pool = os.environ.get("JUJU_STORAGE_POOL", "loop")
-    juju.deploy(release or ETCD, "etcd", num_units=3, storage={"data": f"{pool},1G"})
+    juju.deploy(release or ETCD, "etcd", base=BASE, num_units=3, storage={"data": f"{pool},1G"})
     for unit in wait_settled(juju, 3).apps["etcd"].units:
         juju.exec(THREE_CORES, unit=unit)
     return Keys(juju, tmp_path_factory.mktemp("credentials"))
@@ -116,7 +131,9 @@ def test_the_last_release_is_refreshed(juju, release, writer):
 
 
 def test_the_data_is_on_the_attached_storage_and_keys_are_private(juju, keys):
-    assert "/storage/data/" in juju.exec("readlink /var/lib/etcd-charm/data", unit="etcd/1").stdout
+    look = 'storage-get -s "$(storage-list data)" location; readlink /var/lib/etcd-charm/data'
+    storage, data = juju.exec(look, unit="etcd/1").stdout.split()
+    assert data == f"{storage}/data"
     readable = "find /etc/etcd /var/lib/etcd-charm -perm /o+r -name '*.key'"
     assert juju.exec(readable, unit="etcd/1").stdout == ""
     assert "PRIVATE KEY" not in juju.cli("show-unit", "etcd/1")
@@ -131,6 +148,17 @@ def test_a_sample_of_the_sweep_heals_beside_a_paused_unit(juju, keys, tmp_path):
     for name in named + random.Random(FIRST_SEED).sample(sorted(faults), 2):
         sweep.check(faults[name], restarts=name.startswith("disown"))
     sweep.resume()
+
+
+@pytest.mark.weekly
+def test_a_unit_is_added_and_the_juju_leader_is_removed(juju, writer):
+    juju.add_unit("etcd")
+    former = leader_of(wait_settled(juju, 4))
+    juju.remove_unit(former, destroy_storage=True)
+    wait_settled(juju, 3, error=None)  # the leaver's hook fails until it is safe to leave
+    status = juju.wait(lambda now: any(unit.leader for unit in now.apps["etcd"].units.values()))
+    members = json.loads(juju.run(leader_of(status), "members").results["members"])
+    assert sorted(member["client-urls"] for member in members) == sorted(list_endpoints(status))
 
 
 def test_every_machine_reboots(juju, writer):
@@ -167,12 +195,12 @@ def test_the_only_unit_is_replaced_after_its_agent_has_restarted(juju, keys, wri
 
 
 def test_every_endpoint_is_related(juju, size, bucket, tmp_path):
-    juju.deploy(pack_agent(tmp_path), "agent")
+    juju.deploy(pack_agent(tmp_path), "agent", base=BASE)
     machine = None
     for name, charm in NEIGHBOURS.items():
         resources = {"raftkv": str(BUNDLE)} if charm == CONSUMER else None
-        juju.deploy(charm, name, resources=resources, to=machine)
-        machine = juju.status().apps[name].units[f"{name}/0"].machine
+        juju.deploy(charm, name, base=OWN_BASE, resources=resources, to=machine)
+        machine = machine or wait_assigned(juju, name)
     secret = juju.add_secret(
         "s3", {"access-key": bucket.access_key, "secret-key": bucket.secret_key}
     )
