@@ -30,6 +30,20 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # tests unpack earlier releases
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false # the tests build as root
+      - id: conda
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: programs
+          create-args: -c conda-forge kubernetes-server kubernetes-client rclone seaweedfs
+          init-shell: none
+      - name: Put only the tests' programs into PATH
+        run: sudo ln -sf "$PROGRAMS"/bin/{kube-apiserver,kubectl,rclone,weed} /usr/local/bin
+        env:
+          PROGRAMS: ${{ steps.conda.outputs.environment-path }}
       - run: sudo env "PATH=$PATH" ./run test-long ${{ matrix.part }}
       - if: always() # the log names the skipped tests
         run: cat .cache/long/*.log
