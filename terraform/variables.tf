@@ -49,7 +49,7 @@ variable "constraints" {
 }
 
 variable "storage_directives" {
-  description = "Storage by name, such as { data = \"10G\" }; without it the data is on the machine's own disk."
+  description = "Storage by name, such as { data = \"ebs-ssd,20G\" }. Without storage, or on Juju 3.6 without a pool, the data is on the root disk."
   type        = map(string)
   default     = {}
 }
