@@ -26,7 +26,7 @@ class Machine:
         self._exports = ["export PATH=/opt/raftkv/bin:$PATH"]
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
-        script = "\n".join(["exec 2>&1; cd /srv", *self._exports, command])
+        script = "\n".join(["exec 2>&1; umask 027; cd /srv", *self._exports, command])
         if command.startswith("export "):
             self._exports.append(command)
         try:
@@ -65,7 +65,7 @@ def test_members_start_restart_and_are_backed_up(juju, tmp_path):
             page.replace(f"10.0.0.{example}", address)
         page.replace("m1 ADDRESS=10.0.0.1", f"m{number} ADDRESS={addresses[number - 1]}")
         page.replace("pip install .", "pip install --no-index *.whl")  # machines have no registry
-        install = [page.prepare(word) for word in ("venv", "pip install", "useradd")]
+        install = [page.prepare(word) for word in ("pip install", "useradd")]
         create_keys = " && ".join(page.prepare("openssl") for _ in range(3))
         if number == 1:
             done = Shell(checkout, {}).run(f"{create_keys} && tar cf ../files.tar *")

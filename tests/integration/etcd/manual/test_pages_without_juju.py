@@ -139,6 +139,13 @@ class Machine:
         return shlex.join(["env", "-i", "sh", "-ac", script])
 
 
+def install_for_all_users(folder: Path, command: str) -> None:
+    shell = Shell(folder, {})
+    done = shell.run(f"umask 027; {command}")
+    assert done.returncode == 0, done.stdout
+    assert shell.run("find opt ! -perm -o+r").stdout == ""
+
+
 def test_run_raftkvd_and_recover_from_lost_quorum(folder):
     (folder / "systemd").symlink_to(ROOT / "systemd")
     machines = {number: Machine(folder, f"m{number}") for number in (1, 2, 3, 4)}
@@ -148,7 +155,7 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
         page.replace("/opt/raftkv", str(folder / "opt"))
         page.replace("pip install .", f"pip install {ROOT}")
         page.replace("/var/lib/", first.relocate("/var/lib/"))
-        page.run("pip install")
+        install_for_all_users(folder, page.prepare("pip install"))
         page.skip("useradd", "it would change this machine")
         shell = Shell(folder, {}, network)
         page.use(shell)
@@ -157,9 +164,8 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
         assert shell.run(f"{strict} ca.crt m1.crt admin.crt").returncode == 0
         assert shell.run(f"{strict} peer-ca.crt peer-m1.crt").returncode == 0
         assert shell.run(f"{strict} peer-ca.crt admin.crt").returncode != 0
-        steps = [
-            page.prepare(word) for word in ("install", "install", "install", "sed", "install")
-        ]
+        words = ("install", "install", "install", "sed", "install", "needrestart")
+        steps = [page.prepare(word) for word in words]
         service, timer = page.prepare("systemctl enable").split()[-2:]
 
         def start(machine: Machine) -> subprocess.Popen[bytes]:
