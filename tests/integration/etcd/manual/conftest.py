@@ -28,6 +28,7 @@ def juju(tmp_path_factory) -> Iterator[jubilant.Juju]:
         page.run("juju deploy")
         wait_idle(model)
         page.run("juju status", shows="3 members, tolerates 1 failure")
+        page.run("add-ssh-key", instead=("cat ~/.ssh/id_ed25519.pub", "echo ssh-ed25519 BBBB me"))
         page.end()
         yield model
 
