@@ -52,6 +52,7 @@ nav:
       - docs/how-to/upgrade.md
       - docs/how-to/scale.md
       - docs/how-to/maintain.md
+      - docs/how-to/upgrade-ubuntu.md
       - docs/how-to/storage.md
       - docs/how-to/rotate-certificates.md
       - docs/how-to/switch-over.md

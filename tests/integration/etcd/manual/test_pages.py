@@ -239,6 +239,22 @@ def test_scale(juju, shell):
     wait_idle(juju)
 
 
+@pytest.mark.weekly
+def test_upgrade_ubuntu(juju, shell, keys):
+    keys.put("written", "on the old machines")
+    page = Page("docs/how-to/upgrade-ubuntu.md", shell)
+    renumber(juju, page)
+    page.skip("set-application-base", "localjuju's machines have the host's system")
+    for word, members in (("juju refresh", 3), ("add-unit", 4), ("remove-unit", 3)):
+        page.run(word)
+        wait_idle(juju, members)
+    page.run("health", shows=HEALTHY)
+    page.skip("juju deploy", "the standby's pages have their own test")
+    page.end()
+    keys.endpoints = list_endpoints(juju.status())
+    assert keys.get("written") == "on the old machines"
+
+
 def test_storage(juju, shell):
     juju.deploy(ETCD, "other")
     wait_healthy(juju, 1, "other")
