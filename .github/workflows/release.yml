@@ -1,0 +1,52 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  version:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - name: Check that the tag names this version
+        if: github.ref_type == 'tag'
+        run: |
+          grep -Fx "VERSION: Final = \"${GITHUB_REF_NAME#v}\"" src/etcdwire/release.py
+
+  build:
+    needs: version
+    runs-on: ${{ matrix.arch == 'arm64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        arch: [amd64, arm64]
+        packer: [run, charmcraft]
+    steps:
+      - uses: actions/checkout@v5
+      - run: mkdir "$RUNNER_TEMP/release"
+      - name: Pack the charm for all bases, the engine bundle and the wheels
+        if: matrix.packer == 'run'
+        run: |
+          ./run pack
+          cp dist/etcd.charm "$RUNNER_TEMP/release/etcd_${{ matrix.arch }}.charm"
+          cp dist/raftkv-engine.tar.gz "$RUNNER_TEMP/release/raftkv-engine_${{ matrix.arch }}.tar.gz"
+          cp dist/*.whl "$RUNNER_TEMP/release"
+      - name: Pack the charms for Charmhub
+        if: matrix.packer == 'charmcraft'
+        run: |
+          sudo snap install --classic concierge
+          sudo concierge prepare --preset crafts
+          charmcraft pack
+          cp ./*.charm "$RUNNER_TEMP/release"
+      - run: sha256sum -- *.* >SHA256SUMS_${{ matrix.arch }}
+        working-directory: ${{ runner.temp }}/release
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.packer }}-${{ matrix.arch }}
+          path: ${{ runner.temp }}/release
