@@ -95,6 +95,7 @@ export class Tree {
       this.opened.delete(prefix);
       return;
     }
+    if (!this.opened.has(prefix)) this.opened.set(prefix, 0); // a refresh may end before this listing
     const children = make("ul");
     folder.after(children);
     children.append(...(await this.list(prefix)).items);
