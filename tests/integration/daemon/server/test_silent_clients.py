@@ -154,9 +154,11 @@ class Caller:
         text, left = json.dumps(HTTP["watch"][1]).encode(), len(VALUE) * 4 // 3
         self.send(
             b"GET /v3/watch HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
-            b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %b\r\n\r\n\x81%c\0\0\0\0%b"
-            % (base64.b64encode(bytes(16)), 0x80 | len(text), text)
+            b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %b\r\n\r\n"
+            % base64.b64encode(bytes(16))
         )
+        assert self.raw.recv(PIECE_BYTES).startswith(b"HTTP/1.1 101")
+        self.send(b"\x81%c\0\0\0\0%b" % (0x80 | len(text), text))
         assert any(size > left for size in accumulate(map(len, self.read(self.raw.recv))))
 
     def idle(self):
