@@ -47,8 +47,17 @@ def test_the_last_release_is_refreshed_and_comes_back(last_release, tmp_path):
         assert juju.status().apps["etcd"].version == sound
         assert juju.run("etcd/0", "members").results["output"].count(sound) == 3
         assert sound in juju.run("etcd/leader", "pre-refresh-check").results["rollback"]
+        watcher = read_watcher(juju)
+        assert "workload.watcher" in watcher
         juju.refresh("etcd", path=last_release)
         story.wait_running(LAST_VERSION)
+        assert read_watcher(juju) != watcher
+
+
+def read_watcher(juju):
+    """Return the ID and the command line of the watcher's process, which must be running."""
+    script = "cd /proc/$(systemctl show -P MainPID etcd-watch) && pwd && tr '\\0' ' ' <cmdline"
+    return juju.exec(script, unit="etcd/0").stdout
 
 
 def test_three_units_outlive_broken_engines_and_reboots(tmp_path):
