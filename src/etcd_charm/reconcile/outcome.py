@@ -12,11 +12,7 @@ from etcd_charm.cluster.conditions import Code, Condition, Report, render
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.schedule import RETRY_S, choose_wake
-from etcd_charm.cluster.steps import (
-    Plan,
-    Waiting,
-    WokenBy,
-)
+from etcd_charm.cluster.steps import Plan, Waiting, WokenBy
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations.client_answers import list_refusals

@@ -35,7 +35,6 @@ BRANCH_ELEMENT: Final = struct.Struct("<IIQ")
 BUCKET: Final = struct.Struct("<QQ")
 META_BODY: Final = struct.Struct("<IIIIQQQQQ")
 CHECKSUM: Final = struct.Struct("<Q")
-COUNT_MAX: Final = 0xFFFF
 
 _FNV_OFFSET: Final = 0xCBF29CE484222325
 _FNV_PRIME: Final = 0x100000001B3
