@@ -225,9 +225,10 @@ class PeerConnection(asyncio.Protocol):
             self._reader = FrameReader()
             way_back = WayBack(self._transport, read_level(introduction), self._close)
             offered = way_back if introduction.get("way_back") else None
-            self._host.incoming_opened(self._sender, read_urls(introduction), self._close, offered)
-            if introduction.get("redial"):
-                self._host.redial(self._sender)
+            urls, redial = read_urls(introduction), bool(introduction.get("redial"))
+            self._host.incoming_opened(
+                self._sender, urls, self._close, offered, must_redial=redial
+            )
         if rest:
             self.data_received(rest)
 

@@ -97,12 +97,18 @@ class PeerHost(MemberIds, Protocol):
         """The connection to this peer broke, and its address refuses connections."""
 
     def incoming_opened(
-        self, member_id: MemberId, urls: tuple[str, ...], close: Close, way_back: WayBack | None
+        self,
+        member_id: MemberId,
+        urls: tuple[str, ...],
+        close: Close,
+        way_back: WayBack | None,
+        *,
+        must_redial: bool = False,
     ) -> None:
-        """A peer connected for its messages; ``urls`` is where it says that it can be reached."""
+        """A peer connected for its messages; ``urls`` is where it says that it can be reached.
 
-    def redial(self, member_id: MemberId) -> None:
-        """A peer says that our answers do not arrive."""
+        ``must_redial``: it says that our answers do not arrive.
+        """
 
     def incoming_closed(self, member_id: MemberId, close: Close) -> None:
         """Such a connection ended."""

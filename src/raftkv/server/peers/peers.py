@@ -205,10 +205,6 @@ class Peers:
             if seconds % limit_s == 0:
                 self._links[member_id].replace_silent(asks_peer=True)
 
-    def redial(self, member_id: MemberId) -> None:
-        if member_id in self._links:
-            self._links[member_id].replace_silent(asks_peer=False)
-
     def step_down(self) -> None:
         """See ``SnapshotTraffic``."""
         self._owner.step_down(lambda: None)
@@ -382,7 +378,13 @@ class Peers:
             self.feed(Gone(member_id))
 
     def incoming_opened(
-        self, member_id: MemberId, urls: tuple[str, ...], close: Close, way_back: WayBack | None
+        self,
+        member_id: MemberId,
+        urls: tuple[str, ...],
+        close: Close,
+        way_back: WayBack | None,
+        *,
+        must_redial: bool = False,
     ) -> None:
         """A peer connected for its messages. Its answers were dropped while it had no connection."""
         self.metrics.peer(member_id).forget_unanswered()
@@ -397,6 +399,8 @@ class Peers:
             if way_back is not None:
                 link.offer(way_back)
             link.connect_now()
+            if must_redial:
+                link.replace_silent(asks_peer=False)
 
     def incoming_closed(self, member_id: MemberId, close: Close) -> None:
         """Such a connection ended."""
