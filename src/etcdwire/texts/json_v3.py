@@ -66,7 +66,12 @@ def dumps(message: Message) -> bytes:
     if isinstance(message, RangeResponse) and len(message.kvs) > 1:
         outline = RangeResponse(message.header, [KeyValue()], message.more, message.count)
         return dumps(outline).replace(b"[{}]", b"[%b]" % dump_key_values(message.kvs))
-    return json.dumps(to_json(message), separators=(",", ":"), ensure_ascii=False).encode()
+    return dump_value(to_json(message))
+
+
+def dump_value(value: object) -> bytes:
+    """A result of ``to_json``, or a part of one, as compact JSON text."""
+    return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
 
 
 def dump_key_values(rows: Iterable[KeyValue]) -> bytes:

@@ -22,6 +22,7 @@ from etcdwire.texts.json_v3 import (
     DocumentTooLargeError,
     JsonError,
     dump_key_values,
+    dump_value,
     dumps,
     loads,
     to_json,
@@ -318,7 +319,7 @@ class _JsonRange:
             self._has_keys = True
         else:
             self._end_keys()
-            self._reply.send(b"".join(b',"%s":%s' % (name.encode(), _compact(value))
+            self._reply.send(b"".join(b',"%s":%s' % (name.encode(), dump_value(value))
                                       for name, value in to_json(response).items()))  # fmt: skip
 
     def finish(self) -> None:
@@ -336,10 +337,6 @@ class _JsonRange:
         if self._has_keys:
             self._has_keys = False
             self._reply.send(b"]")
-
-
-def _compact(document: object) -> bytes:
-    return json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()
 
 
 class _JsonStream(_Counted):

@@ -1,12 +1,11 @@
-"""Translates a large response to JSON in slices. A million events take half a minute."""
+"""Translates a large response to JSON in slices, so that heartbeats can leave in between."""
 
-import json
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdwire.messages import RangeResponse
 from etcdwire.protobuf import Message, decode, decode_varint, skip_field
-from etcdwire.texts.json_v3 import dumps, to_json
+from etcdwire.texts.json_v3 import dump_value, dumps, to_json
 
 SLICE_BYTES: Final = 32 << 10
 
@@ -19,7 +18,7 @@ def translate(kind: type[Message], body: bytes, on_progress: Callable[[], None])
     for piece in _split(body):
         on_progress()
         for name, value in to_json(decode(kind, piece)).items():
-            text = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+            text = dump_value(value)
             texts.setdefault(name, []).append(text[1:-1] if isinstance(value, list) else text)
     return b"{%b}" % b",".join(
         (b'"%b":[%b]' if one.repeated else b'"%b":%b') % (one.name.encode(), b",".join(parts))
