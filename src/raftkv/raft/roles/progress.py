@@ -11,6 +11,8 @@ REPLICATE all it has, up to the window: optimistic     rejected, unreachable →
 SNAPSHOT  nothing: the state is on its way             done, failed, or caught up → PROBE
 ========= ============================================ ===============================
 
+Probes move on without an answer while a follower's disk stalls: see ``note_unanswered_probe``.
+
 Invariant: 0 <= match < next. All changes of these fields happen in this file.
 """
 

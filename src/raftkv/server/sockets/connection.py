@@ -451,7 +451,7 @@ class Connection(asyncio.Protocol):
         Data of a client that still sends is read for a while: unread data makes the kernel send
         a reset, and that takes the answer from the client.
         """
-        if transport.is_closing() or not (codec.is_mid_request or self._needs_time()):
+        if transport.is_closing() or not (codec.is_mid_request or self._has_unsent_tls()):
             transport.close()
             return
         wait_s = LINGER_S if codec.is_mid_request else SWEEP_PAUSE_S
@@ -465,12 +465,12 @@ class Connection(asyncio.Protocol):
         self._timer = self._group.loop.call_later(wait_s, self._close_once_sent, wait_s)
         self._choose_reading()
 
-    def _needs_time(self) -> bool:
+    def _has_unsent_tls(self) -> bool:
         """Whether a close could cut the answer short: 30 s later, TLS drops what the kernel lacks."""
         return self.is_tls and count_undelivered(self._transport) > KERNEL_BYTES_MIN
 
     def _close_once_sent(self, waited_s: float) -> None:
-        if self._needs_time():
+        if self._has_unsent_tls():
             wait_s = min(2 * waited_s, LINGER_S)
             self._timer = self._group.loop.call_later(wait_s, self._close_once_sent, wait_s)
         elif self._transport is not None:

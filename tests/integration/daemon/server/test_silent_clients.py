@@ -1,4 +1,7 @@
-"""Connections that members and proxies accept from clients that are silent, slow or paused."""
+"""Connections that members and proxies accept from clients that are silent, slow or paused.
+
+The sleeps are the faults: a client stays silent, reads slowly or pauses, beyond the servers' real limits.
+"""
 
 import asyncio
 import base64
