@@ -294,7 +294,8 @@ def test_certificates_of_a_former_authority_are_revoked_as_well(paths, authoriti
     assert not revocation.is_revoked(issuer, kept.serial_number)
     before = paths.revoked.stat()
     keys.write(make_wanted(rotated, revoked=(read_serial(leaf),)), NOW)
-    assert paths.revoked.stat() == before
+    after = paths.revoked.stat()
+    assert (after.st_ino, after.st_mtime_ns) == (before.st_ino, before.st_mtime_ns)
 
 
 def test_a_leaf_ends_with_its_authority_at_the_latest(authorities):
