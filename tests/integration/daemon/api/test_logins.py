@@ -126,7 +126,8 @@ def test_many_logins_at_once_delay_nobody(cluster: Cluster) -> None:
         f"{CONNECTIONS * LOGINS_EACH} logins: put p99 {before:.1f} ms before, {during:.1f} ms "
         "beside them"
     )
-    assert during <= 1.3 * before
+    # The machine's speed drifts, so compare each span with its neighbour.
+    assert median(b / a for a, b in zip(before_s, during_s, strict=True)) <= 1.3
 
 
 def test_a_changed_password_needs_no_new_client(cluster: Cluster) -> None:

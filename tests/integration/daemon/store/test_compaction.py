@@ -1,7 +1,4 @@
-"""A compaction, however much goes, is nobody's latency.
-
-A million rows, of which nine tenths go.
-"""
+"""A compaction, however much goes, is nobody's latency. Nine tenths of the rows go."""
 
 from __future__ import annotations
 
@@ -28,14 +25,14 @@ PUTS_BEFORE = 30_000
 
 
 @contextmanager
-def busy_leader(folder: Path) -> Iterator[tuple[Process, Client, TimedWriter]]:
+def busy_leader(folder: Path, rows: int = ROWS) -> Iterator[tuple[Process, Client, TimedWriter]]:
     """Yield a leader with a long history and a writing client. It must keep its term and its data."""
     with Cluster("raftkv", folder, size=3) as cluster:
         leader = cluster.members[0]
         cluster.lead(leader)
         with Client([leader.client_url], timeout_s=300) as client:
             for _ in range(GENERATIONS):
-                fill(client, ROWS // GENERATIONS)
+                fill(client, rows // GENERATIONS)
             term = client.status().raft_term
             with TimedWriter(leader.client_url) as writer:
                 wait_for(lambda: len(writer.puts_s) >= PUTS_BEFORE // 10, 120, "the first puts")
@@ -66,9 +63,10 @@ def test_a_compaction_delays_nobody(tmp_path: Path) -> None:
     assert grown <= 64 * MIB
 
 
-def test_a_compaction_takes_short_steps(tmp_path: Path) -> None:
+@pytest.mark.parametrize("rows", [ROWS // 5, pytest.param(ROWS, marks=pytest.mark.weekly)])
+def test_a_compaction_takes_short_steps(tmp_path: Path, rows: int) -> None:
     """On a real disk: with other voters, the loop waits for no sync (ADR 10)."""
-    with busy_leader(tmp_path) as (leader, client, _), Standstill() as machine:
+    with busy_leader(tmp_path, rows) as (leader, client, _), Standstill() as machine:
         longest_lag_s(leader)
         client.compact(client.status().revision, physical=True)
         lag_s, stood_s = longest_lag_s(leader), machine.longest_s()

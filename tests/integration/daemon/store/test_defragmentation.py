@@ -14,20 +14,20 @@ from tests.kit.writer import TimedWriter, fill, p99
 
 pytestmark = pytest.mark.long
 
-LARGE_MIB = 1024
 CALLS_BEFORE = 5000
 SHARED_DISK_MS = 5
 """The copy shares its disk with the logs of all three members, so a sync can queue behind it."""
 
 
-def test_defragmentation_of_the_leader_delays_nobody(tmp_path: Path) -> None:
+@pytest.mark.parametrize("size_mib", [384, pytest.param(1024, marks=pytest.mark.weekly)])
+def test_defragmentation_of_the_leader_delays_nobody(tmp_path: Path, size_mib: int) -> None:
     flags = ["--quota-backend-bytes=8589934592"]
     with Cluster("raftkv", tmp_path, 3, flags) as cluster:
         leader = cluster.members[0]
         cluster.lead(leader)
         with Client([leader.client_url], timeout_s=600) as client:
-            fill(client, b"large/", LARGE_MIB)
-            client.delete(b"large/", b"large/%06d" % (LARGE_MIB * 4))
+            fill(client, b"large/", size_mib)
+            client.delete(b"large/", b"large/%06d" % (size_mib * 4))
             client.compact(client.status().revision, physical=True)
             status = client.status()
             lease = KeptLease(client, 5)
@@ -50,7 +50,7 @@ def test_defragmentation_of_the_leader_delays_nobody(tmp_path: Path) -> None:
         for pair in ((puts_before, puts), (gets_before, gets))
     )
     print(
-        f"{LARGE_MIB} MiB in {took_s:.1f} s: put p99 {puts_ms[0]:.1f} ms before, {puts_ms[1]:.1f} ms "
+        f"{size_mib} MiB in {took_s:.1f} s: put p99 {puts_ms[0]:.1f} ms before, {puts_ms[1]:.1f} ms "
         f"beside it; get {gets_ms[0]:.1f} and {gets_ms[1]:.1f} ms"
     )
     assert puts_ms[1] <= 2 * puts_ms[0] + SHARED_DISK_MS
