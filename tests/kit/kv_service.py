@@ -17,9 +17,10 @@ def make_kv_service(machine, *, read=None, propose_all=None, status=None):
     state, status = machine.state, status or SimpleNamespace(term=1)
     consensus = SimpleNamespace(cluster_id=1, member_id=1, status=status)
     consensus.read, consensus.propose_all = read, propose_all
-    headers, barrier = ResponseHeaders(consensus, state), ReadBarrier(consensus, state)
-    proposer = Proposer(consensus, state, SimpleNamespace(mode=NORMAL), barrier, headers)
-    reader = RangeReader(consensus, state, barrier, headers, Turns(None), None)
-    authorizer = Authorizer(consensus, state, None, barrier, None)
+    store, auth = lambda: state.kv, lambda: state.auth
+    headers, barrier = ResponseHeaders(consensus, store), ReadBarrier(consensus, state)
+    proposer = Proposer(consensus, auth, SimpleNamespace(mode=NORMAL), barrier, headers)
+    reader = RangeReader(consensus, store, barrier, headers, Turns(None), None)
+    authorizer = Authorizer(consensus, auth, None, barrier, None)
     limits = Limits(128, 1 << 20, 1 << 30)
-    return KVService(state, machine.local, proposer, reader, barrier, authorizer, None, limits)
+    return KVService(machine.local, proposer, reader, barrier, authorizer, None, limits)

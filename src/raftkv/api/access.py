@@ -33,7 +33,7 @@ from raftkv.api.interfaces import Consensus
 from raftkv.api.logins import Logins
 from raftkv.api.scheduler import Scheduler
 from raftkv.auth.rights import Rights
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAuth
 
 ATTEMPTS_MAX: Final = 10
 """How often a call is retried because users or roles changed."""
@@ -80,14 +80,14 @@ class Authorizer:
     """Finds out who calls, and whether that user may."""
 
     consensus: Consensus
-    state: ReplicatedState
+    auth: CurrentAuth
     logins: Logins
     barrier: ReadBarrier
     scheduler: Scheduler
 
     def identify(self, caller: Caller) -> Identity:
         """Raise ``ApiError`` unless the credentials are those of an existing user."""
-        auth = self.state.auth
+        auth = self.auth()
         name = self.logins.user_of(caller.token) if caller.token else caller.common_name
         if name is None:
             raise INVALID_AUTH_TOKEN.copy()
@@ -100,7 +100,7 @@ class Authorizer:
 
     def check_level(self, caller: Caller, level: Level) -> Identity | None:
         """Raise ``ApiError`` unless the caller reaches the level. Return None if anybody does."""
-        if level is _OPEN or not self.state.auth.enabled:
+        if level is _OPEN or not self.auth().enabled:
             return None
         identity = self.identify(caller)
         if level is _ROOT and not identity.rights.is_root:
@@ -127,7 +127,7 @@ class Authorizer:
         guarded: list[tuple[Call, bytes, UsualTxn | None]] = []
         for call, message, txn in batch:
             if guarded and user is not None:  # each call marks its own as applied
-                user = Identity(user.name, self.state.auth, user.rights)
+                user = Identity(user.name, self.auth(), user.rights)
             guarded.append((GuardedCall(context, call, message, user), message, txn))
         handle(guarded)
 
@@ -229,14 +229,14 @@ class GuardedCall:
         self.unguarded.on_close(callback)
 
     def begin(self, length: int) -> BodyWriter | None:
-        if self.identity is not None and self.identity.is_outdated(self._authorizer.state.auth):
+        if self.identity is not None and self.identity.is_outdated(self._authorizer.auth()):
             self.fail(AUTH_OLD_REVISION)
             return None
         return self.unguarded.begin(length)
 
     def ok(self, body: bytes) -> None:
         user = self.identity
-        if user is None or user.is_applied or not user.is_outdated(self._authorizer.state.auth):
+        if user is None or user.is_applied or not user.is_outdated(self._authorizer.auth()):
             self.unguarded.ok(body)
         else:
             self.fail(AUTH_OLD_REVISION)

@@ -20,16 +20,6 @@ HISTORY_AGE_S: Final = 2.0
 """How long a read round confirms a member's history. The next round starts after half of it."""
 
 
-def find_stale_refusal(state: ReplicatedState) -> ApiError | None:
-    """Return an error if no barrier makes the keys current: the cluster awaits a copy or has retired."""
-    return state.kv.refusal or find_read_refusal(state.standby)
-
-
-def is_unidentified(state: ReplicatedState, call: Call) -> bool:
-    """Whether auth was enabled after the call arrived, so that nobody has checked its caller."""
-    return state.is_guarded and state.auth.enabled and call.identity is None
-
-
 def _begin_change(proceed: Callable[[], None], call: Call) -> None:
     mark_applied(call)
     proceed()
@@ -59,7 +49,7 @@ class ReadBarrier:
     def _respond(self, call: Call, respond: Callable[[Call], None]) -> None:
         identity = call.identity
         is_outdated = identity is not None and identity.is_outdated(self._state.auth)
-        if is_outdated or is_unidentified(self._state, call):
+        if is_outdated or self.is_unidentified(call):
             call.fail(AUTH_OLD_REVISION)
             return
         try:
@@ -70,6 +60,17 @@ class ReadBarrier:
     def confirm_rights(self, call: Call, proceed: Callable[[], None]) -> None:
         """Proceed only with current permissions, for a change that the state machine does not authorize."""
         self.read(call, partial(_begin_change, proceed))
+
+    def is_unidentified(self, call: Call) -> bool:
+        """Whether auth was enabled after the call arrived, so that nobody has checked its caller."""
+        return call.identity is None and self._state.auth.enabled
+
+    def find_stale_refusal(self) -> ApiError | None:
+        """Return an error if no barrier makes the keys current: the cluster awaits a copy or has retired."""
+        return self._state.kv.refusal or self.find_retired_refusal()
+
+    def find_retired_refusal(self) -> ApiError | None:
+        return find_read_refusal(self._state.standby)
 
     def has_confirmed_history(self) -> bool:
         """Whether this member's revisions are known to be its cluster's. Starts a round if one is due.

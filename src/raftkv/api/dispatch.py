@@ -22,7 +22,7 @@ from etcdwire.protobuf import DecodeError
 from raftkv.api.access import Authorizer, Caller, GuardedCall, Level, caller_of
 from raftkv.api.audit.calls import Auditor
 from raftkv.api.audit.lines import NO_SENDER, Sender
-from raftkv.api.barrier import ReadBarrier, find_stale_refusal
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import Batch, Call, OutStream, StreamHandler, to_api_error
 from raftkv.api.interfaces import Consensus
 from raftkv.api.measures.counters import MethodCounter, Outcome, TimedOutcome
@@ -30,7 +30,6 @@ from raftkv.api.services import Barrier, Streamed, Unary
 from raftkv.api.settings import Limits
 from raftkv.api.turns import Turns
 from raftkv.api.v3.snapshot import SnapshotStream
-from raftkv.replica.state.replicated import ReplicatedState
 from raftkv.values import NO_MEMBER
 
 DEADLINE_EXCEEDED: Final = ApiError(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
@@ -70,7 +69,6 @@ class Dispatcher:
     services: Mapping[str, object]
     """By gRPC name."""
     consensus: Consensus
-    state: ReplicatedState
     authorizer: Authorizer
     auditor: Auditor
     barrier: ReadBarrier
@@ -100,7 +98,7 @@ class Dispatcher:
         if self.consensus.leader_id == NO_MEMBER and _requires_leader(metadata):
             for call, _, _ in batch:
                 call.fail(NO_LEADER)
-        elif self.state.auth.enabled:
+        elif self.authorizer.auth().enabled:
             caller = caller_of(metadata, client.common_name)
             self.authorizer.admit_batch(caller, method.level, batch, partial(self._handle, method))
         else:
@@ -133,7 +131,7 @@ class Dispatcher:
             self.barrier.read(call, handle)
 
     def _handle_if_current(self, method: Unary, message: bytes, call: Call) -> None:
-        if method.barrier is Barrier.KEYS and (refusal := find_stale_refusal(self.state)):
+        if method.barrier is Barrier.KEYS and (refusal := self.barrier.find_stale_refusal()):
             call.fail(refusal)
         else:
             method.handler(self.services[method.service], call, message)

@@ -12,7 +12,7 @@ from raftkv.api.interfaces import Consensus
 from raftkv.api.waiters import OnResult, as_error
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.replica.codecs.commands import encode_login
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAuth
 
 if TYPE_CHECKING:  # it loads ``cryptography``, which most members do not need
     from raftkv.auth.jwt import JwtTokens
@@ -67,7 +67,7 @@ class JwtLogins:
     in use. So a token also names the password.
     """
 
-    state: ReplicatedState
+    auth: CurrentAuth
     signer: JwtTokens
     now_s: Callable[[], float]
 
@@ -76,7 +76,7 @@ class JwtLogins:
         if claims is None:
             return None
         name, revision, credential = claims
-        user = self.state.auth.users.get(name)
+        user = self.auth().users.get(name)
         if user is None or user.credential_revision > revision:
             return None
         if credential and credential != _name_credential(user.password):
@@ -87,7 +87,7 @@ class JwtLogins:
         if not self.signer.can_sign:
             answer(NO_PRIVATE_KEY)
             return
-        auth = self.state.auth
+        auth = self.auth()
         user = auth.users.get(name)
         if user is None or user.credential_revision != credential_revision:
             answer(AUTH_OLD_REVISION)

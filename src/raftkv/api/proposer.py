@@ -15,7 +15,7 @@ from raftkv.api.interfaces import Admission, Consensus
 from raftkv.api.waiters import OnReady, ResultWaiter, error_of
 from raftkv.replica.codecs.commands import encode_as_user
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAuth
 
 
 class WriteWaiter:
@@ -45,7 +45,7 @@ class Proposer:
     """Proposes commands on behalf of their callers."""
 
     consensus: Consensus
-    state: ReplicatedState
+    auth: CurrentAuth
     admission: Admission
     barrier: ReadBarrier
     headers: ResponseHeaders
@@ -79,7 +79,7 @@ class Proposer:
         self.consensus.propose_all(commands, waiters)
 
     def _propose_if_current(self, user: Identity, command: bytes, waiter: ResultWaiter) -> None:
-        if user.is_outdated(self.state.auth):
+        if user.is_outdated(self.auth()):
             waiter.applied(AUTH_OLD_REVISION)
         else:
             self.consensus.propose(command, waiter)

@@ -77,25 +77,26 @@ def build_api(
 ) -> Api:
     limits, name, cost = settings.limits, settings.name, settings.bcrypt_cost
     state, local = machine.state, machine.local
-    headers = ResponseHeaders(consensus, state)
-    barrier = ReadBarrier(consensus, state)
-    proposer = Proposer(consensus, state, admission, barrier, headers)
-    authorizer = Authorizer(consensus, state, logins, barrier, scheduler)
-    auditor = Auditor(state, logins, barrier, limits, audit)
+    store, users, lessor = lambda: state.kv, lambda: state.auth, lambda: state.lessor
+    tree, v2_users, alarms = lambda: state.tree, lambda: state.v2_auth, lambda: state.alarms
+    headers, barrier = ResponseHeaders(consensus, store), ReadBarrier(consensus, state)
+    proposer = Proposer(consensus, users, admission, barrier, headers)
+    authorizer = Authorizer(consensus, users, logins, barrier, scheduler)
+    auditor = Auditor(users, lessor, logins, barrier, limits, audit)
 
-    large = LargeRanges(state, headers, scheduler)
-    reader = RangeReader(consensus, state, barrier, headers, scheduler.turns, large)
-    kv = KVService(state, local, proposer, reader, barrier, authorizer, backend, limits)
-    watch = WatchService(state, local.hub, barrier, authorizer, headers, scheduler)
-    lease = LeaseService(consensus, state, proposer, barrier, authorizer, headers, standby,
+    large = LargeRanges(store, headers, scheduler)
+    reader = RangeReader(consensus, store, barrier, headers, scheduler.turns, large)
+    kv = KVService(local, proposer, reader, barrier, authorizer, backend, limits)
+    watch = WatchService(store, local.hub, barrier, authorizer, headers, scheduler)
+    lease = LeaseService(consensus, lessor, proposer, barrier, authorizer, headers, standby,
                          settings.lease_ttl_min_s, new_lease_id)
     changes = AuthChanges(proposer, scheduler)
-    auth = AuthService(consensus, state, changes, barrier, headers, logins, passwords,
+    auth = AuthService(consensus, users, changes, barrier, headers, logins, passwords,
                        scheduler, cost)
     cluster = ClusterService(consensus, barrier, headers, peers, settings, now_ms)
-    maintenance = MaintenanceService(consensus, state, backend, proposer, barrier, authorizer,
+    maintenance = MaintenanceService(consensus, store, alarms, backend, proposer, barrier, authorizer,
                                      headers, standby, scheduler, limits)
-    lock = LockService(kv, lease, consensus, state, local.hub, barrier, authorizer, headers, scheduler, now_ms)
+    lock = LockService(kv, lease, consensus, store, local.hub, barrier, authorizer, headers, scheduler, now_ms)
     standby_service = StandbyService(consensus, state, local, proposer, barrier, headers, standby,
                                      admission, scheduler, name)
     services = {
@@ -108,25 +109,25 @@ def build_api(
         "v3lockpb.Lock": lock,
         "v3electionpb.Election": lock,
         "raftkv.Standby": standby_service,
-        "raftkv.Usage": UsageService(state, headers, auditor, scheduler, samples, audit_search, name),
+        "raftkv.Usage": UsageService(store, lessor, barrier, headers, auditor, scheduler, samples, audit_search, name),
         "grpc.health.v1.Health": None,  # it has no state
     }
-    dispatcher = Dispatcher(services, consensus, state, authorizer, auditor, barrier,
+    dispatcher = Dispatcher(services, consensus, authorizer, auditor, barrier,
                             scheduler.turns, limits, metrics.methods)
 
-    access = V2Access(consensus, state, proposer, barrier, authorizer, passwords)
+    access = V2Access(consensus, users, v2_users, proposer, barrier, authorizer, passwords)
     v2 = V2Router(
-        state, access, auditor,
-        V2KeysService(consensus, state, local, access, admission, now_ms),
+        access, auditor,
+        V2KeysService(consensus, tree, local, access, admission, now_ms),
         V2MembersService(consensus, cluster, access, backend),
-        V2AuthService(consensus, state, access, proposer, scheduler, cost),
+        V2AuthService(consensus, v2_users, access, proposer, scheduler, cost),
         V2StatsService(consensus, local, metrics, name),
     )
     http = HttpRouter(
         v2,
         Gateway(dispatcher, scheduler, limits, local.store_host),
         Dashboard(consensus, state, local, metrics, backend, peers, authorizer, scheduler, samples, settings),
-        HealthChecks(consensus, state, admission, standby, metrics),
+        HealthChecks(consensus, store, alarms, admission, standby, metrics),
         MetricSources(metrics, consensus, state, local, machine.unflushed, backend, quota, standby, peers, watch, limits),
         settings, consensus.cluster_id,
     )

@@ -217,7 +217,7 @@ def _make_settings(config: Config) -> ApiSettings:
 
 def _make_logins(config: Config, consensus: Consensus, machine: Machine) -> Logins:
     if config.jwt is not None:
-        return JwtLogins(machine.state, config.jwt, time.time)
+        return JwtLogins(lambda: machine.state.auth, config.jwt, time.time)
     tokens = machine.local.tokens
     return SimpleLogins(consensus, tokens, monotonic_ms, lambda: secrets.token_urlsafe(18))
 

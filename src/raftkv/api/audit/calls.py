@@ -30,7 +30,7 @@ from raftkv.api.settings import Limits
 from raftkv.api.v2 import access as v2_access
 from raftkv.api.v2.keys import PREFIX
 from raftkv.lease.lessor import Expired
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAuth, CurrentLessor
 from raftkv.store.v2.tree import EventV2
 
 _TXN: Final = b"/etcdserverpb.KV/Txn"
@@ -65,7 +65,8 @@ ASKED: Final = "asked"
 class Auditor:
     """Passes finished requests to the sink, if there is one."""
 
-    state: ReplicatedState
+    auth: CurrentAuth
+    lessor: CurrentLessor
     logins: Logins
     barrier: ReadBarrier
     limits: Limits
@@ -114,7 +115,7 @@ class Auditor:
             request = AuditedRequest(path, message, sender, time.time())
             request.error = ASKED
             request.find_user_again()
-            if request.sender.find_again is not None and self.state.auth.enabled:
+            if request.sender.find_again is not None and self.auth().enabled:
                 self.barrier.catch_up(partial(note, request))
             else:
                 sink.note(request)
@@ -125,7 +126,7 @@ class Auditor:
     def _list_lease_keys(self, message: bytes) -> Sequence[bytes]:
         """Return the keys that a revocation may delete, in case its result stays unknown."""
         try:
-            lease = self.state.lessor.leases.get(decode(LeaseRevokeRequest, message).ID)
+            lease = self.lessor().leases.get(decode(LeaseRevokeRequest, message).ID)
         except DecodeError:
             return ()
         return tuple(lease.keys) if lease is not None else ()

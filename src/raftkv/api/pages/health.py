@@ -14,7 +14,7 @@ from raftkv.api.measures.counters import Metrics
 from raftkv.api.pages.http import NO_SNIFF, TEXT, HttpReply, HttpRequest
 from raftkv.api.waiters import OnReady
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAlarms, CurrentStore
 from raftkv.replica.state.standby import describe
 from raftkv.values import NO_MEMBER
 
@@ -29,7 +29,8 @@ class HealthChecks:
     """As in etcd, a linearizable read proves that there is a quorum."""
 
     consensus: Consensus
-    state: ReplicatedState
+    store: CurrentStore
+    alarms: CurrentAlarms
     admission: Admission
     standby: StandbyControl
     metrics: Metrics
@@ -64,9 +65,9 @@ class HealthChecks:
         failures = {}
         if not can_read:
             failures["linearizable_read"] = "no leader, or no quorum in time"
-        if self.state.kv.refusal is not None:
-            failures["linearizable_read"] = self.state.kv.refusal.message
-        if self.state.alarms.is_corrupt:
+        if refusal := self.store().refusal:
+            failures["linearizable_read"] = refusal.message
+        if self.alarms().is_corrupt:
             failures["data_corruption"] = "alarm activated: CORRUPT"
         if self.consensus.status.is_learner:
             failures["non_learner"] = "not supported for learner"
@@ -88,7 +89,7 @@ class HealthChecks:
         ``?serializable=true`` asks about this member alone, not whether it has a quorum.
         """
         asked = parse_qsl(request.query)
-        alarms = {AlarmType(kind).name for _, kind in self.state.alarms.active if kind in (1, 2)}
+        alarms = {AlarmType(kind).name for _, kind in self.alarms().active if kind in (1, 2)}
         if Mode.OVER_QUOTA in self.admission.mode:
             alarms.add(AlarmType.NOSPACE.name)
         alarms -= {value for name, value in asked if name == "exclude"}

@@ -26,7 +26,7 @@ from raftkv.api.proposer import Proposer
 from raftkv.api.waiters import OnReady, ResultWaiter
 from raftkv.auth.v2_state import GUEST, ROOT
 from raftkv.replica.codecs.commands import encode_v2_checked
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAuth, CurrentV2Auth
 
 _DENIED: Final = b'{"message":"Insufficient credentials"}'
 _KEY_DENIED: Final = (
@@ -53,7 +53,8 @@ class V2Access:
     """Authenticates and authorizes v2 requests."""
 
     consensus: Consensus
-    state: ReplicatedState
+    auth: CurrentAuth
+    v2_auth: CurrentV2Auth
     proposer: Proposer
     barrier: ReadBarrier
     authorizer: Authorizer
@@ -80,21 +81,21 @@ class V2Access:
         """Store the sender's permissions in ``request`` and proceed, or respond with 401."""
         request.identity, request.v2_revision = None, None
         request.checked_at = self._revisions()
-        if self.state.v2_auth.enabled:
+        if self.v2_auth().enabled:
             self._admit_v2(request, reply, proceed)
-        elif self.state.auth.enabled:
+        elif self.auth().enabled:
             self._admit_v3(request, reply, proceed)
         else:
             proceed()
 
     def _revisions(self) -> tuple[int, int]:
-        auth, v2_auth = self.state.auth, self.state.v2_auth
+        auth, v2_auth = self.auth(), self.v2_auth()
         return auth.enabled and auth.revision, v2_auth.enabled and v2_auth.revision
 
     def is_outdated(self, request: HttpRequest) -> bool:
         """Whether permissions have changed since ``admit``, which must then run again."""
         who = request.identity
-        has_changed = who is not None and who.is_outdated(self.state.auth)
+        has_changed = who is not None and who.is_outdated(self.auth())
         return has_changed or request.checked_at != self._revisions()
 
     def propose_checked(self, request: HttpRequest, command: bytes, waiter: ResultWaiter) -> None:
@@ -105,14 +106,14 @@ class V2Access:
 
     def may_use(self, request: HttpRequest, path: str, *, writes: bool, recursive: bool) -> bool:
         """Whether the sender's v2 roles permit access to a key."""
-        return request.v2_revision is None or self.state.v2_auth.may(
+        return request.v2_revision is None or self.v2_auth().may(
             request.v2_roles, path, writes=writes, recursive=recursive
         )
 
     def _admit_v2(
         self, request: HttpRequest, reply: HttpReply, proceed: Callable[[], None]
     ) -> None:
-        state, path = self.state.v2_auth, request.path
+        state, path = self.v2_auth(), request.path
         is_key = path.startswith("/v2/keys")
         reads = request.method in ("GET", "HEAD")
         is_auth = path.startswith("/v2/auth/")
@@ -200,7 +201,7 @@ class V2Access:
             return
 
         def checked(is_right: bool) -> None:  # noqa: FBT001 - a callback
-            auth = self.state.auth
+            auth = self.auth()
             if is_right and self.is_outdated(request):  # the password may be another one by now
                 self.admit(request, reply, proceed)
             elif is_right and (rights := auth.rights_of(pair[0])) is not None:
@@ -208,7 +209,7 @@ class V2Access:
             else:
                 self.refuse(request, reply, proceed)
 
-        user = self.state.auth.users.get(pair[0])
+        user = self.auth().users.get(pair[0])
         has_none = user is None or (user.options is not None and user.options.no_password)
         self._check_password(
             reply, pair[1], b"" if user is None or has_none else user.password, checked

@@ -20,7 +20,7 @@ from raftkv.auth.passwords import hash_password
 from raftkv.auth.v2_state import ROOT, V2Auth, V2AuthError, V2AuthOp, is_empty, kv_of
 from raftkv.replica.codecs.commands import encode_v2_auth
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentV2Auth
 
 PREFIX: Final = "/v2/auth/"
 _ERRORS: Final = 400
@@ -51,7 +51,7 @@ class V2AuthService:
     """Serves v2's users and roles to senders that ``V2Access`` has admitted."""
 
     consensus: Consensus
-    state: ReplicatedState
+    v2_auth: CurrentV2Auth
     access: V2Access
     proposer: Proposer
     scheduler: Scheduler
@@ -166,7 +166,7 @@ class V2AuthService:
             self._respond(reply, *result)
 
     def _get(self, reply: HttpReply, family: str, name: str) -> None:
-        self._respond(reply, *_describe(self.state.v2_auth, family, name))
+        self._respond(reply, *_describe(self.v2_auth(), family, name))
 
 
 def _encode(op: V2AuthOp, body: dict[str, Any]) -> bytes:

@@ -25,7 +25,7 @@ from raftkv.auth.v2_state import GUEST
 from raftkv.replica.codecs.commands import CommandV2, MethodV2, encode_set, encode_v2
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.local import LocalState
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentTree
 from raftkv.store.v2 import errors as e
 from raftkv.store.v2.errors import V2Error
 from raftkv.store.v2.tree import EventV2
@@ -72,7 +72,7 @@ class V2KeysService:
     """Serves v2's keys, and owns the open waits."""
 
     consensus: Consensus
-    state: ReplicatedState
+    tree: CurrentTree
     local: LocalState
     access: V2Access
     admission: Admission
@@ -114,7 +114,7 @@ class V2KeysService:
             and judge(self.admission.mode, Write.GROWS) is Verdict.REFUSE
         ):
             full = V2Error(e.RAFT_INTERNAL, self.admission.explain_mode().message)
-            self.respond_error(reply, full, self.state.tree.index)
+            self.respond_error(reply, full, self.tree().index)
             return
         if parameters.ttl_s is not None and read_in != self.consensus.term:
             # It ends by the leader's clock, whose time comes ahead of a read's answer. Nothing here
@@ -172,7 +172,7 @@ class V2KeysService:
             self._wait(request, reply, p)
 
     def _respond_get(self, reply: HttpReply, p: Parameters) -> None:
-        tree = self.state.tree
+        tree = self.tree()
         try:
             text = tree.show(p.path)
             if text is not None:
@@ -190,7 +190,7 @@ class V2KeysService:
         self.respond_event(reply, event)
 
     def _wait(self, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
-        history, tree = self.local.history_v2, self.state.tree
+        history, tree = self.local.history_v2, self.tree()
         opened_at = tree.index
         head = self._headers(opened_at)
         waiter = EventWaiter(None, p.path, p.recursive, p.stream, p.wait_index)
@@ -238,7 +238,7 @@ class V2KeysService:
         if no_value and event.action in _WITHOUT_VALUE:
             body = b'{"action":"%s"}\n' % event.action.encode()
         else:
-            texts = self.state.tree.texts
+            texts = self.tree().texts
             body = texts.encode_event(event.action, event.node, event.previous)
         headers = self._headers(event.store_index)
         reply.respond(201 if event.is_created else 200, headers, body)
@@ -261,7 +261,7 @@ class V2KeysService:
             if rejection.reason is Rejection.NO_LEADER
             else f"etcdserver: {rejection.reason.value}"
         )
-        self.respond_error(reply, V2Error(number, cause), self.state.tree.index)
+        self.respond_error(reply, V2Error(number, cause), self.tree().index)
 
 
 def _read_set(request: HttpRequest) -> tuple[bytes, bytes] | None:
@@ -417,7 +417,7 @@ class _WaitCall:
         parameters: Parameters,
     ) -> None:
         self._parameters = parameters
-        self._texts = service.state.tree.texts
+        self._texts = service.tree().texts
         self._service = service
         self._request = request
         self._reply = reply
@@ -437,17 +437,17 @@ class _WaitCall:
             self._reply.finish()
 
     def recheck(self) -> None:
-        if self._service.state.v2_auth.enabled:
+        if self._service.access.v2_auth().enabled:
             self._recheck_v2()
             return
-        auth, identity = self._service.state.auth, self._request.identity
+        auth, identity = self._service.access.auth(), self._request.identity
         name = identity.name if identity is not None else self._request.common_name
         rights = auth.rights_of(name)
         if auth.enabled and (rights is None or not rights.has_all_keys):
             self._reply.finish()
 
     def _recheck_v2(self) -> None:
-        service, request, state = self._service, self._request, self._service.state.v2_auth
+        service, request, state = self._service, self._request, self._service.access.v2_auth()
         if request.v2_revision == state.revision:
             return
         pair = v2_access.basic_of(request)

@@ -9,7 +9,6 @@ from raftkv.api.audit.calls import Auditor
 from raftkv.api.pages.http import HttpReply, HttpRequest, not_found
 from raftkv.api.v2 import auth, keys, members, stats
 from raftkv.api.v2.access import V2Access
-from raftkv.replica.state.replicated import ReplicatedState
 
 _PATHS: Final = (keys.PREFIX, members.PREFIX, "/v2/machines", stats.PREFIX, auth.PREFIX)
 _KEYS: Final = keys.PREFIX + "/"
@@ -19,7 +18,6 @@ _KEYS: Final = keys.PREFIX + "/"
 class V2Router:
     """Audits and authorizes a request, then passes it to its service."""
 
-    state: ReplicatedState
     access: V2Access
     auditor: Auditor
     keys: keys.V2KeysService
@@ -33,7 +31,7 @@ class V2Router:
             return False
         if self.auditor.sink is not None:
             reply = self.auditor.wrap_v2_reply(request, reply)
-        if self.state.auth.enabled or self.state.v2_auth.enabled:
+        if self.access.auth().enabled or self.access.v2_auth().enabled:
             self.access.admit(request, reply, lambda: self._route(request, reply))
         else:
             self._route(request, reply)

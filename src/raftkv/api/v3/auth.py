@@ -22,7 +22,7 @@ from raftkv.api.v3.auth_changes import AuthChanges
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.state import REQUESTS, ROOT, AuthOp
 from raftkv.replica.codecs.commands import encode_auth
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAuth
 
 NAME_BYTES_MAX: Final = 32_768
 """Names are keys in a snapshot, and bbolt has no longer ones."""
@@ -37,7 +37,7 @@ class AuthService:
     """Users, roles and logins. The dispatcher has checked the caller's level."""
 
     consensus: Consensus
-    state: ReplicatedState
+    auth: CurrentAuth
     changes: AuthChanges
     barrier: ReadBarrier
     headers: ResponseHeaders
@@ -106,7 +106,7 @@ class AuthService:
         self.scheduler.password_thread.submit(lambda: hash_password(password, cost), propose)
 
     def status(self, call: Call, _: bytes) -> None:
-        auth = self.state.auth
+        auth = self.auth()
         call.ok(encode(ma.AuthStatusResponse(self.headers.make(), auth.enabled, auth.revision)))
 
     def user_get(self, call: Call, data: bytes) -> None:
@@ -115,21 +115,19 @@ class AuthService:
         identity = call.identity
         if identity is not None and not identity.rights.is_root and identity.name != name:
             raise errors.PERMISSION_DENIED.copy()
-        user = self.state.auth.users.get(name)
+        user = self.auth().users.get(name)
         if user is None:
             raise errors.USER_NOT_FOUND.copy()
         call.ok(encode(ma.AuthUserGetResponse(self.headers.make(), user.roles)))
 
     def user_list(self, call: Call, _: bytes) -> None:
-        call.ok(
-            encode(ma.AuthUserListResponse(self.headers.make(), sorted(self.state.auth.users)))
-        )
+        call.ok(encode(ma.AuthUserListResponse(self.headers.make(), sorted(self.auth().users))))
 
     def role_get(self, call: Call, data: bytes) -> None:
         """Only root and the role's users may ask."""
         name = decode_request(ma.AuthRoleRequest, data).role
         identity = call.identity
-        auth = self.state.auth
+        auth = self.auth()
         if (
             identity is not None
             and not identity.rights.is_root
@@ -143,9 +141,7 @@ class AuthService:
         call.ok(encode(ma.AuthRoleGetResponse(self.headers.make(), permissions)))
 
     def role_list(self, call: Call, _: bytes) -> None:
-        call.ok(
-            encode(ma.AuthRoleListResponse(self.headers.make(), sorted(self.state.auth.roles)))
-        )
+        call.ok(encode(ma.AuthRoleListResponse(self.headers.make(), sorted(self.auth().roles))))
 
     def authenticate(self, call: Call, data: bytes) -> None:
         """Check the password on another thread, after a read barrier."""
@@ -175,7 +171,7 @@ class _Login:
 
     def _check_without_quorum(self, error: ApiError) -> None:
         """A member that has withdrawn admits those who may save its snapshot."""
-        auth = self._service.state.auth
+        auth = self._service.auth()
         may_save = not auth.enabled or auth.has_role(self._name, ROOT)
         if self._service.consensus.withdrawal and may_save:
             self._check()
@@ -183,7 +179,7 @@ class _Login:
             self._call.fail(error)
 
     def _check(self) -> None:
-        service, auth = self._service, self._service.state.auth
+        service, auth = self._service, self._service.auth()
         user = auth.users.get(self._name)
         if not auth.enabled:
             self._call.fail(errors.AUTH_NOT_ENABLED)
@@ -209,7 +205,7 @@ class _Login:
         if self._is_cancelled:
             return
         self._call.on_close(None)
-        if is_right and self._name in self._service.state.auth.users:
+        if is_right and self._name in self._service.auth().users:
             self._service.logins.issue(self._name, self._revision, self._issued)
         else:
             self._call.fail(errors.AUTH_FAILED)

@@ -33,8 +33,6 @@ from raftkv.api.v3.reads import RangeReader
 from raftkv.auth import policy
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.replica.state.local import LocalState
-from raftkv.replica.state.replicated import ReplicatedState
-from raftkv.replica.state.standby import find_read_refusal
 from raftkv.store.txn import (
     check_compares,
     check_delete,
@@ -61,7 +59,6 @@ _Prepare = Callable[[Call, bytes, UsualTxn | None], tuple[bytes, Write] | None]
 class KVService:
     """Put, DeleteRange, Txn, Range and Compact."""
 
-    state: ReplicatedState
     local: LocalState
     proposer: Proposer
     reader: RangeReader
@@ -167,7 +164,7 @@ class KVService:
             for call, _, _ in batch:
                 refuse(call, RequestError(Code.INVALID_ARGUMENT, f"raftkv: {error}"))
             return
-        is_retired = find_read_refusal(self.state.standby) is not None
+        is_retired = self.barrier.find_retired_refusal() is not None
         if self.barrier.freshness.is_within(age_s) and not is_retired:
             batch = [(call, data + _SERIALIZABLE, None) for call, data, _ in batch]
         self.range(batch, refuse)

@@ -19,14 +19,14 @@ from etcdwire.messages import RangeRequest, SortOrder
 from etcdwire.protobuf import decode_request
 from raftkv.api import limits
 from raftkv.api.access import Authorizer, Caller, Level
-from raftkv.api.barrier import ReadBarrier, find_stale_refusal
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import BodyWriter, Call, LongCall, OutStream, StreamHandler
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.scan_queue import ScanQueue, Ticket
 from raftkv.api.scheduler import Scheduler
 from raftkv.api.turns import choose_pause_s
 from raftkv.auth import policy
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentStore
 from raftkv.store.range_walk import walk
 from raftkv.store.ranges import has_revision_filters
 from raftkv.store.txn import check_range
@@ -43,7 +43,7 @@ class _Scan:
     def __init__(self, large: LargeRanges, client: int, request: RangeRequest) -> None:
         self._large = large
         self.client = client
-        self.walk = walk(large.state.kv, request)
+        self.walk = walk(large.store(), request)
 
     def start(self, call: LongCall | OutStream, step: Callable[[], None]) -> None:
         """Take the first step once the queue admits this range."""
@@ -93,7 +93,7 @@ class _Scan:
     @property
     def is_lost(self) -> bool:
         """Whether a snapshot has replaced the store."""
-        return self._large.state.kv is not self.walk.store
+        return self._large.store() is not self.walk.store
 
     def close(self) -> None:
         """Unpin the revision, and free the collected rows in steps."""
@@ -154,7 +154,7 @@ class _Sending:
 class LargeRanges:
     """Serves the ranges that are too large for one step."""
 
-    state: ReplicatedState
+    store: CurrentStore
     headers: ResponseHeaders
     scheduler: Scheduler
     queue: ScanQueue = field(default_factory=ScanQueue)
@@ -282,7 +282,7 @@ class RangeStream(StreamHandler):
 
     def _begin(self, request: RangeRequest) -> None:
         large, stream = self._large, self._stream
-        refusal = None if request.serializable else find_stale_refusal(large.state)
+        refusal = None if request.serializable else self._barrier.find_stale_refusal()
         if refusal is not None:
             stream.finish(refusal)
             return

@@ -24,7 +24,7 @@ from raftkv.auth.rights import Rights
 from raftkv.lease.lessor import TTL_MAX_S, Revoked
 from raftkv.replica.codecs.commands import encode_grant, encode_revoke
 from raftkv.replica.leases import LeaseAnswer, LeaseAsks
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentLessor
 from raftkv.replica.state.standby import find_write_refusal
 
 
@@ -33,7 +33,7 @@ class LeaseService:
     """Grants and revocations go through the log. The leader's clock decides about the rest."""
 
     consensus: Consensus
-    state: ReplicatedState
+    lessor: CurrentLessor
     proposer: Proposer
     barrier: ReadBarrier
     authorizer: Authorizer
@@ -70,7 +70,7 @@ class LeaseService:
             if not result.granted_s:  # the lease is gone
                 call.ok(encode(m.LeaseTimeToLiveResponse(header, request.ID, -1)))
                 return
-            lease = self.state.lessor.leases.get(request.ID)
+            lease = self.lessor().leases.get(request.ID)
             keys = sorted(lease.keys) if request.keys and lease is not None else []
             identity = call.identity
             if identity is not None and not all(identity.rights.may_read(key) for key in keys):
@@ -91,7 +91,7 @@ class LeaseService:
         is_all = rights is None or rights.may_read_all
         rows = [
             encode_field(b"\x12", b"\x08" + encode_varint(lease_id))
-            for lease_id, lease in self.state.lessor.leases.items()
+            for lease_id, lease in self.lessor().leases.items()
             if is_all or (rights is not None and all(map(rights.may_read, lease.keys)))
         ]
         call.ok(b"".join([head, *rows]))
@@ -139,7 +139,7 @@ class KeepAliveStream(StreamHandler):
             return
 
         def check(rights: Rights) -> None:
-            lease = service.state.lessor.leases.get(lease_id)
+            lease = service.lessor().leases.get(lease_id)
             if lease is not None and not rights.has_all_keys:
                 check_lease_keys(rights, lease.keys)
 
@@ -152,7 +152,7 @@ class KeepAliveStream(StreamHandler):
         assert isinstance(result, LeaseAnswer)
         service, stream = self._service, self._stream
         if result.granted_s and not result.left_s:  # it is there, and its primary renews it
-            stream.finish(find_write_refusal(service.state.standby) or errors.TIMEOUT)
+            stream.finish(find_write_refusal(service.standby.state) or errors.TIMEOUT)
             return
         body = service.headers.encode()
         body += b"\x10" + encode_varint(lease_id) if lease_id else b""

@@ -26,7 +26,7 @@ from etcdwire.errors import PERMISSION_DENIED, USER_EMPTY, ApiError, Code, Reque
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import decode, decode_request, encode
 from raftkv.api.access import Authorizer, Caller, note_deleted
-from raftkv.api.barrier import ReadBarrier, find_stale_refusal
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import (
     UNREAD_BYTES_MAX,
     BodyWriter,
@@ -42,7 +42,7 @@ from raftkv.api.interfaces import Consensus
 from raftkv.api.scheduler import Scheduler
 from raftkv.api.v3.kv import KVService
 from raftkv.api.v3.lease import LeaseService
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentStore
 from raftkv.store.ranges import answer_range
 from raftkv.watch.hub import Delivery, Watcher, WatchHub
 
@@ -86,7 +86,7 @@ class LockService:
     kv: KVService
     leases: LeaseService
     consensus: Consensus
-    state: ReplicatedState
+    store: CurrentStore
     hub: WatchHub
     barrier: ReadBarrier
     authorizer: Authorizer
@@ -104,7 +104,7 @@ class LockService:
 
         Raises ``RequestError`` while the store refuses reads.
         """
-        kv = self.state.kv
+        kv = self.store()
         queue = self.kv.reader.cache.list_by_age(kv, prefix, prefix_end(prefix))
         at = bisect_left(queue, before, key=itemgetter(1)) - 1 if before else 0
         return decode(m.KeyValue, kv.rows.get(queue[at][0])) if 0 <= at < len(queue) else None
@@ -259,7 +259,7 @@ class _Candidacy:
             self._check()
             return
         if self._service.find_candidate(self._prefix, self.revision) is None:
-            self.led_at = self._service.state.kv.revision
+            self.led_at = self._service.store().revision
         self._write(m.PutRequest(self.key, self._value, self.lease), self._check)
 
     def _write(self, put: m.PutRequest, otherwise: Callable[[], None]) -> None:
@@ -296,7 +296,7 @@ class _Candidacy:
             prefix, prefix_end(prefix), 1, made, max_create_revision=made - 1, keys_only=True
         )
         try:
-            return bool(decode(m.RangeResponse, answer_range(self._service.state.kv, request)).kvs)
+            return bool(decode(m.RangeResponse, answer_range(self._service.store(), request)).kvs)
         except RequestError:
             return True
 
@@ -304,7 +304,7 @@ class _Candidacy:
         """Win, fail, or wait for the deletion of the preceding key."""
         service = self._service
         self._stop()
-        own = service.state.kv.latest(self.key)
+        own = service.store().latest(self.key)
         if own is None or decode(m.KeyValue, own).create_revision != self.revision:
             self._call.fail(_SESSION_EXPIRED)
             return
@@ -317,7 +317,7 @@ class _Candidacy:
             self._withdraw()
             return
         for key in (before.key, self.key):
-            watcher = Watcher(self, 0, key, b"", service.state.kv.revision + 1, no_put=True)
+            watcher = Watcher(self, 0, key, b"", service.store().revision + 1, no_put=True)
             self._watchers.append(watcher)
             service.hub.add(watcher)
 
@@ -345,7 +345,7 @@ class _Candidacy:
     def _confirmed(self) -> None:
         if not self._watchers:
             return
-        refusal = find_stale_refusal(self._service.state)
+        refusal = self._service.barrier.find_stale_refusal()
         if refusal is not None:
             self.leave(refusal)
             return
@@ -362,7 +362,7 @@ class _Candidacy:
 
     def _identify(self) -> Identity | None:
         """Return the caller's current permissions. Raises ``RequestError`` if it is no user now."""
-        auth, before = self._service.state.auth, self._call.identity
+        auth, before = self._service.authorizer.auth(), self._call.identity
         if not auth.enabled:
             return None
         if before is None:
@@ -398,8 +398,8 @@ class _Candidacy:
         place that has become the first is given up only if the caller has left just now.
         """
         service = self._service
-        own = service.state.kv.index.revisions(self.key)[1]
-        if own != self.revision or find_stale_refusal(service.state) is not None:
+        own = service.store().index.revisions(self.key)[1]
+        if own != self.revision or service.barrier.find_stale_refusal() is not None:
             return
         before = service.find_candidate(self._prefix, self.revision)
         if before is None:
@@ -467,19 +467,19 @@ class ObserveStream(StreamHandler):
         self._service.barrier.wait(lambda: self._begin(prefix), self._stream.finish)
 
     def _note_user(self) -> None:
-        if self._service.state.auth.enabled and not self._user:
+        if self._service.authorizer.auth().enabled and not self._user:
             self._user = self._service.authorizer.identify(self._caller).name
 
     def _begin(self, prefix: bytes) -> None:
         if not self._stream.is_open:
             return
-        revision = self._service.state.kv.revision
+        revision = self._service.store().revision
         self._watcher = Watcher(self, 0, prefix, prefix_end(prefix), revision + 1)
         self._subscribe(self._watcher)
 
     def _subscribe(self, watcher: Watcher) -> None:
         """Check the store and the user's permissions, then send the leader and watch for changes."""
-        refusal = find_stale_refusal(self._service.state)
+        refusal = self._service.barrier.find_stale_refusal()
         if refusal is not None:
             self._stream.finish(refusal)
             return
@@ -494,11 +494,11 @@ class ObserveStream(StreamHandler):
     def recheck(self) -> None:
         """Users or roles changed, or the call begins: check the permission to read."""
         service, watcher = self._service, self._watcher
-        if watcher is None or not service.state.auth.enabled:
+        if watcher is None or not service.authorizer.auth().enabled:
             return
         try:
             self._note_user()
-            rights = service.state.auth.rights_of(self._user)
+            rights = service.authorizer.auth().rights_of(self._user)
             if rights is None or not rights.may_read(watcher.key, watcher.range_end):
                 raise PERMISSION_DENIED.copy()
         except ApiError as error:

@@ -12,7 +12,7 @@ from etcdwire.data_classes import changeable
 from etcdwire.messages import AlarmType
 from etcdwire.protobuf import decode_request, encode
 from raftkv.api.access import Authorizer
-from raftkv.api.barrier import ReadBarrier, is_unidentified
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import Call, InterceptedCall, LongCall, mark_applied
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.interfaces import Backend, Consensus, StandbyControl
@@ -22,7 +22,7 @@ from raftkv.api.settings import Limits
 from raftkv.api.versions import API_VERSION, CLUSTER_VERSION, STORAGE_VERSION
 from raftkv.api.waiters import OnReady, as_error
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentAlarms, CurrentStore
 from raftkv.replica.state.standby import describe
 from raftkv.store.upkeep.hashes import KeyValueHash
 from raftkv.values import NO_MEMBER, MemberId
@@ -38,7 +38,8 @@ class MaintenanceService:
     """Status, alarms, hashes, snapshots, defragmentation and leadership transfer."""
 
     consensus: Consensus
-    state: ReplicatedState
+    store: CurrentStore
+    alarms: CurrentAlarms
     backend: Backend
     proposer: Proposer
     barrier: ReadBarrier
@@ -54,7 +55,7 @@ class MaintenanceService:
         problems = [] if self.consensus.leader_id != NO_MEMBER else ["etcdserver: no leader"]
         problems += [
             f"memberID:{member} alarm:{AlarmType.name_of(kind)} "
-            for member, kind in sorted(self.state.alarms.active)
+            for member, kind in sorted(self.alarms().active)
         ]
         if self.consensus.withdrawal:
             problems.append(f"raftkv: {self.consensus.withdrawal}")
@@ -84,7 +85,7 @@ class MaintenanceService:
         part, progress = describe(self.standby.state), self.standby.report()
         texts = [f"raftkv: {part}"] if part else []
         if progress is not None:
-            behind = max(progress.source_revision - self.state.kv.revision, 0)
+            behind = max(progress.source_revision - self.store().revision, 0)
             if part:
                 texts.append(f"raftkv: {behind} revisions and {progress.lag_s:.1f} s behind")
             if progress.error:
@@ -125,7 +126,7 @@ class MaintenanceService:
         def respond(call: Call) -> None:
             found = [
                 m.AlarmMember(member, kind)
-                for member, kind in sorted(self.state.alarms.active)
+                for member, kind in sorted(self.alarms().active)
                 if request.alarm in (AlarmType.NONE, kind)
             ]
             call.ok(encode(m.AlarmResponse(self.headers.make(), found)))
@@ -135,7 +136,7 @@ class MaintenanceService:
     def hash_kv(self, call: Call, data: bytes) -> None:
         """Hash this member's keys, in slices."""
         request = decode_request(m.HashKVRequest, data)
-        store = self.state.kv
+        store = self.store()
         store.check_revision(request.revision)
         work = KeyValueHash(store, request.revision)
         self.scheduler.catch_ups.add(partial(self._hash_slice, LongCall(call), data, work))
@@ -145,14 +146,14 @@ class MaintenanceService:
         if not call.is_open:
             return False
         try:
-            if not work.is_of(self.state.kv):  # a snapshot took its place
+            if not work.is_of(self.store()):  # a snapshot took its place
                 self.hash_kv(call.end(), data)
             elif work.step():
                 header = self.headers.make()
                 # etcd says -1 before the first compaction
                 compacted = work.compact_revision or -1
                 ended = call.end()
-                if is_unidentified(self.state, ended):
+                if self.barrier.is_unidentified(ended):
                     ended.fail(errors.AUTH_OLD_REVISION)
                 else:
                     ended.ok(

@@ -9,7 +9,7 @@ from etcdwire.data_classes import changeable
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError, RequestError
 from etcdwire.messages import RangeRequest, RequestOp, TxnRequest
 from raftkv.api import limits
-from raftkv.api.barrier import ReadBarrier, is_unidentified
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import Call, LongCall, to_api_error
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.interfaces import Consensus
@@ -17,8 +17,7 @@ from raftkv.api.turns import Turns
 from raftkv.api.v3.large_ranges import LargeRanges, TxnRanges
 from raftkv.api.waiters import error_of
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.replicated import ReplicatedState
-from raftkv.replica.state.standby import find_read_refusal
+from raftkv.replica.state.replicated import CurrentStore
 from raftkv.store.range_cache import RangeCache
 from raftkv.store.ranges import LargeAnswerError, answer_range, is_filtered
 from raftkv.store.txn import DecidedReads
@@ -42,7 +41,7 @@ class RangeReader:
     """Reads from the store for calls that are validated and authorized."""
 
     consensus: Consensus
-    state: ReplicatedState
+    store: CurrentStore
     barrier: ReadBarrier
     headers: ResponseHeaders
     turns: Turns
@@ -56,11 +55,10 @@ class RangeReader:
         self.consensus.read(_RangeWaiter(self, self.turns.client, ranges))
 
     def respond(self, client: int, ranges: Ranges, *, has_turn: bool = False) -> None:
-        state = self.state
-        kv, header = state.kv, self.headers.encode()
+        kv, header = self.store(), self.headers.encode()
         for call, request in ranges:
             try:
-                if state.is_guarded and is_unidentified(state, call):
+                if self.barrier.is_unidentified(call):
                     call.fail(AUTH_OLD_REVISION)
                 elif not request.range_end:
                     call.ok(header + answer_range(kv, request))
@@ -84,7 +82,7 @@ class RangeReader:
 
     def _read_whole(self, request: RangeRequest) -> bytes | None:
         """Return the response without its header; None if it is too large for one step."""
-        kv, is_plain = self.state.kv, not is_filtered(request)
+        kv, is_plain = self.store(), not is_filtered(request)
         is_page = request.count_only or (is_plain and 0 < request.limit <= limits.LARGE_KEYS)
         if not is_page and kv.keys_at_most(request.key, request.range_end) > limits.LARGE_KEYS:
             return None
@@ -110,7 +108,7 @@ class RangeReader:
     def _resume_txn(
         self, client: int, request: TxnRequest, operations: list[RequestOp], call: Call
     ) -> None:
-        if refusal := find_read_refusal(self.state.standby):
+        if refusal := self.barrier.find_retired_refusal():
             call.fail(refusal)
         else:
             self._schedule_txn(client, request, operations, call)
@@ -130,15 +128,15 @@ class RangeReader:
 
     def _count_keys(self, ranges: list[RangeRequest]) -> int:
         """Return an upper bound, without the reads of single keys."""
-        kv = self.state.kv
+        kv = self.store()
         return sum(kv.keys_at_most(one.key, one.range_end) for one in ranges if one.range_end)
 
     def _respond_txn(self, client: int, request: TxnRequest, call: Call) -> None:
         """Evaluate the comparisons now; read large ranges in steps."""
-        if is_unidentified(self.state, call):
+        if self.barrier.is_unidentified(call):
             call.fail(AUTH_OLD_REVISION)
             return
-        kv = self.state.kv
+        kv = self.store()
         try:
             reads = DecidedReads(kv, request)
         except RequestError as error:
@@ -160,8 +158,7 @@ class _RangeWaiter:
     ranges: Ranges
 
     def ready(self) -> None:
-        state = self.reader.state
-        if state.is_guarded and (refusal := find_read_refusal(state.standby)):
+        if refusal := self.reader.barrier.find_retired_refusal():
             self._fail(refusal)  # another cluster has taken over
         else:
             self.reader.respond(self.client, self.ranges)

@@ -56,7 +56,7 @@ class SnapshotStream(StreamHandler):
 
     def receive(self, data: bytes) -> None:  # noqa: ARG002 - the request has no fields
         """Serve a caller who was admitted just now."""
-        auth = self._service.state.auth
+        auth = self._service.authorizer.auth()
         self._name = self._service.authorizer.identify(self._caller).name if auth.enabled else ""
         self._auth_revision = auth.revision
         self._catch_up()
@@ -115,7 +115,7 @@ class SnapshotStream(StreamHandler):
 
     def _is_allowed(self) -> bool:
         """Whether the caller is still root, with the same password: the file holds later writes too."""
-        auth = self._service.state.auth
+        auth = self._service.authorizer.auth()
         if not auth.enabled:
             return True
         user = auth.users.get(self._name)

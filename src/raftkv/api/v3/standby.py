@@ -47,7 +47,7 @@ from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
 from raftkv.api.access import GuardedCall
 from raftkv.api.admission import Mode
-from raftkv.api.barrier import ReadBarrier, is_unidentified
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import Call, InterceptedCall
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.interfaces import Admission, Consensus, StandbyControl
@@ -176,7 +176,7 @@ class StandbyService:
         kv = self.state.kv
         if kv.refusal is not None:
             call.fail(kv.refusal)
-        elif is_unidentified(self.state, call):
+        elif self.barrier.is_unidentified(call):
             call.fail(AUTH_OLD_REVISION)
         elif start_revision > kv.revision and waits:
             later = partial(self._answer_changes, call, start_revision, waits - 1)

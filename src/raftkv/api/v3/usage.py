@@ -16,14 +16,14 @@ from etcdwire.own_services.usage import REQUESTS_PATH, RequestsRequest, UsageReq
 from etcdwire.protobuf import decode_request, encode
 from raftkv.api.audit.calls import Auditor, is_logged
 from raftkv.api.audit.lines import AuditedRequest
-from raftkv.api.barrier import is_unidentified
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import Call, LongCall
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.interfaces import AuditFound, AuditSearch, Samples
 from raftkv.api.measures.request_counts import RequestCounts
 from raftkv.api.scheduler import Scheduler
 from raftkv.auth import policy
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentLessor, CurrentStore
 from raftkv.store.upkeep.usage import UsageCount
 
 DEPTH_MAX: Final = 100
@@ -66,7 +66,9 @@ class _CountingSink:
 class UsageService:
     """Reports what uses this member."""
 
-    state: ReplicatedState
+    store: CurrentStore
+    lessor: CurrentLessor
+    barrier: ReadBarrier
     headers: ResponseHeaders
     auditor: Auditor
     scheduler: Scheduler
@@ -156,8 +158,8 @@ class UsageService:
         if call.identity is not None:
             everything = m.RangeRequest(request.prefix or b"\0", prefix_end(request.prefix))
             policy.check_range(call.identity.rights, everything)
-        if self.state.kv.refusal is not None:  # the keys are yet to come
-            raise self.state.kv.refusal.copy()
+        if refusal := self.store().refusal:  # the keys are yet to come
+            raise refusal.copy()
         _KeyCount(self, call, request).step()
 
 
@@ -167,21 +169,21 @@ class _KeyCount:
     def __init__(self, service: UsageService, call: Call, request: UsageRequest) -> None:
         self._service = service
         self._call = LongCall(call)
-        self._store = service.state.kv
-        self._count = UsageCount(self._store, service.state.lessor.key_lease, request)
+        self._store = service.store()
+        self._count = UsageCount(self._store, service.lessor().key_lease, request)
         self._end_s = time.monotonic() + PAGE_S
 
     def step(self) -> None:
         service, store = self._service, self._store
         if not self._call.is_open:
             return
-        if service.state.kv is not store:  # a snapshot took its place
+        if service.store() is not store:  # a snapshot took its place
             self._call.fail(TIMEOUT)
         elif self._count.step():
             header = service.headers.make()
             groups = list(self._count.groups.values())
             call = self._call.end()
-            if is_unidentified(service.state, call):
+            if service.barrier.is_unidentified(call):
                 call.fail(AUTH_OLD_REVISION)
             else:
                 call.ok(encode(UsageResponse(header, groups, self._count.next_key)))

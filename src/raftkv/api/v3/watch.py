@@ -20,11 +20,11 @@ from etcdwire.messages import WatchFilter
 from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
 from raftkv.api.access import PERHAPS_OUTDATED, TOKEN_WAIT_S, TOKEN_WAITS_MAX, Authorizer, Caller
-from raftkv.api.barrier import ReadBarrier, find_stale_refusal
+from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import OutStream, StreamHandler
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.scheduler import Scheduler
-from raftkv.replica.state.replicated import ReplicatedState
+from raftkv.replica.state.replicated import CurrentStore
 from raftkv.watch.cohort import Cohort, Cohorts
 from raftkv.watch.hub import Delivery, Interest, Watcher, WatchHub
 
@@ -49,7 +49,7 @@ _ONE: Final = [0]
 class WatchService:
     """Owns the open Watch streams."""
 
-    state: ReplicatedState
+    store: CurrentStore
     hub: WatchHub
     barrier: ReadBarrier
     authorizer: Authorizer
@@ -115,7 +115,7 @@ class WatchStream(StreamHandler):
         self.watches.close()
 
     def _awaits_login(self) -> bool:
-        may_wait = self._service.state.auth.enabled and self._login_waits < TOKEN_WAITS_MAX
+        may_wait = self._service.authorizer.auth().enabled and self._login_waits < TOKEN_WAITS_MAX
         return may_wait and self._service.authorizer.is_token_ahead(self._caller)
 
     def _poll_login(self) -> None:
@@ -149,7 +149,7 @@ class WatchStream(StreamHandler):
     def _create(self, request: m.WatchCreateRequest) -> None:
         is_retry, self._is_retry = self._is_retry, False
         barrier, watchers = self._service.barrier, self.watches.by_id
-        if (error := find_stale_refusal(self._service.state)) is not None:
+        if (error := self._service.barrier.find_stale_refusal()) is not None:
             if error.code == Code.UNAVAILABLE or is_retry:
                 self._stream.finish(error)
             else:  # the retirement may be over, and a refused client tries no other member
@@ -168,7 +168,7 @@ class WatchStream(StreamHandler):
             watch_id,
             request.key or b"\0",  # as in etcd, an empty key means the first one
             request.range_end,
-            request.start_revision or self._service.state.kv.revision + 1,
+            request.start_revision or self._service.store().revision + 1,
             request.prev_kv,
             WatchFilter.NOPUT in request.filters,
             WatchFilter.NODELETE in request.filters,
@@ -198,7 +198,7 @@ class WatchStream(StreamHandler):
             return "mvcc: watcher range is empty"
         if watcher.watch_id in self.watches.by_id:
             return "mvcc: duplicate watch ID provided on the WatchStream"
-        if self._service.state.auth.enabled:
+        if self._service.authorizer.auth().enabled:
             try:
                 identity = self._service.authorizer.identify(self._caller)
             except RequestError as error:
@@ -224,7 +224,7 @@ class Watches:
     def add(self, watcher: Watcher) -> None:
         self.by_id[watcher.watch_id] = watcher
         self._confirm(watcher.watch_id, _CREATED)
-        if watcher.next_revision <= self._service.state.kv.revision:
+        if watcher.next_revision <= self._service.store().revision:
             self.catch_up_later(watcher)
         else:
             self._service.hub.add(watcher)
@@ -247,7 +247,7 @@ class Watches:
 
     def recheck(self) -> None:
         """End the watches whose user has lost the permission. A watch outlives only its token."""
-        auth = self._service.state.auth
+        auth = self._service.authorizer.auth()
         if auth.enabled:
             for watcher in list(self.by_id.values()):
                 rights = auth.rights_of(watcher.user) if watcher.user else None
@@ -289,7 +289,7 @@ class Watches:
         """A watch of a future revision is not: a notification would move its client backwards."""
         return (
             watcher.watch_id not in self.lagging.places
-            and watcher.start_revision <= self._service.state.kv.revision
+            and watcher.start_revision <= self._service.store().revision
             and not self._service.hub.has_deliveries
         )
 
@@ -360,7 +360,7 @@ class Watches:
         if self._stream.pending_bytes() > limits.WATCH_PENDING_BYTES // 2:
             self._service.scheduler.call_later(CATCH_UP_RETRY_S, self._schedule_catch_up)
             return False
-        cohort, kv = self.lagging.first(), self._service.state.kv
+        cohort, kv = self.lagging.first(), self._service.store()
         try:
             if not cohort.is_read and not cohort.read_slice(kv, self._service.hub):
                 for watcher in list(cohort.watchers.values()):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import field
 
 from etcdwire.data_classes import changeable
@@ -13,10 +14,18 @@ from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.alarms import Alarms
 from raftkv.store.v2.tree import TreeV2
 
+# A snapshot replaces the parts, so a service gets a function that returns the current one.
+CurrentStore = Callable[[], KeyValueStore]
+CurrentTree = Callable[[], TreeV2]
+CurrentAuth = Callable[[], AuthState]
+CurrentAlarms = Callable[[], Alarms]
+CurrentLessor = Callable[[], Lessor]
+CurrentV2Auth = Callable[[], V2Auth]
+
 
 @changeable
 class ReplicatedState:
-    """Only ``Machine`` changes the data. A snapshot replaces the parts, so do not cache them."""
+    """Only ``Machine`` changes the data."""
 
     kv: KeyValueStore
     tree: TreeV2

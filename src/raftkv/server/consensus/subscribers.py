@@ -6,13 +6,12 @@ from collections.abc import Collection
 from typing import Any, cast
 
 from etcdwire.data_classes import changeable
-from raftkv.api.barrier import find_stale_refusal
 from raftkv.api.calls import Subscriber
 from raftkv.api.v3.lock import ObserveStream
 from raftkv.api.v3.watch import Watches
 from raftkv.replica.state.local import LocalState
 from raftkv.replica.state.replicated import ReplicatedState
-from raftkv.replica.state.standby import COPY_INCOMPLETE
+from raftkv.replica.state.standby import COPY_INCOMPLETE, find_read_refusal
 from raftkv.server.consensus.notifications import (
     notify_subscriber,
     notify_waiters_v2,
@@ -53,7 +52,7 @@ class Subscribers:
     def _end_watches(self) -> None:
         """End the v3 streams of a history that has ended, so that their clients start again."""
         state, local = self.state, self.local
-        reason = find_stale_refusal(state) or COPY_INCOMPLETE
+        reason = state.kv.refusal or find_read_refusal(state.standby) or COPY_INCOMPLETE
         watchers = [*local.detached_watchers, *local.hub.take_all(state.kv.revision)]
         local.must_end_watches, local.detached_watchers = False, []
         streams: list[Subscriber] = [*self.watches, *self.observers]

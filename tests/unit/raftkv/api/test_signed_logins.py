@@ -23,7 +23,9 @@ NAMES = ("ann", "bob")
 
 
 def logins_of(host: OneMember) -> JwtLogins:
-    return JwtLogins(host.machine.state, JwtTokens("HS256", b"", SECRET, 60), lambda: 0.0)
+    return JwtLogins(
+        lambda: host.machine.state.auth, JwtTokens("HS256", b"", SECRET, 60), lambda: 0.0
+    )
 
 
 class History:
