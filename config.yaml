@@ -7,6 +7,13 @@ options:
       engine is installed from the `etcd` and `etcdctl` resources, or from the distribution's
       packages if those resources are not attached. Set this option when you deploy the application.
       To change engines later, restore a snapshot into a new application.
+  compiled-engine:
+    type: boolean
+    default: true
+    description: |
+      Run the faster, compiled build of `raftkv` on each unit where the charm has one that works.
+      `false` forces the interpreted build. A change restarts the members one at a time, as an
+      upgrade does. This option has no effect on an attached `raftkv` resource, or with `engine=etcd`.
   port:
     type: int
     default: 2379

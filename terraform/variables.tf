@@ -91,6 +91,7 @@ variable "config" {
       "certificate-expiry-warning-days",
       "certificate-extra-sans",
       "channel",
+      "compiled-engine",
       "early-compaction",
       "election_timeout",
       "enable-v2",

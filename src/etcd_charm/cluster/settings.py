@@ -66,6 +66,7 @@ class Settings:
     """The options as the engine wants them. Units are in the names."""
 
     engine: str = "raftkv"
+    allows_compiled: bool = True
     client_port: int = 2379
     peer_port: int = 2380
     heartbeat_ms: int = 100
@@ -302,6 +303,7 @@ _PORT: Final = _whole(1, 65535)
 _ELECTION_MS_MIN: Final = HEARTBEAT_MS_MIN * ELECTION_HEARTBEATS_MIN
 _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("engine", "engine", _one_of(*ENGINES)),
+    ("allows_compiled", "compiled-engine", _yes_or_no),
     ("client_port", "port", _PORT),
     ("peer_port", "management_port", _PORT),
     ("heartbeat_ms", "heartbeat_interval", _whole(HEARTBEAT_MS_MIN, HEARTBEAT_MS_MAX)),

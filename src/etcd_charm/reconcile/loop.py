@@ -143,8 +143,13 @@ class Hook:
         """Stage the engine. A failure is an obstacle only if no earlier engine is installed."""
         charm, engine, part = self.charm, juju.settings.engine, self.workload.store.model
         files = fetch_attached(charm.model, part, ENGINE_RESOURCES[engine], int(time.time()))
-        has_peers, related = len(juju.units) > 1, juju.related_certificates
-        supplies = Supplies(charm.app.name, files, has_peers=has_peers, certificates=related)
+        supplies = Supplies(
+            charm.app.name,
+            files,
+            has_peers=len(juju.units) > 1,
+            certificates=juju.related_certificates,
+            allows_compiled=juju.settings.allows_compiled,
+        )
         try:
             self.workload.service.install(engine, supplies)
         except NeedsOperator as need:

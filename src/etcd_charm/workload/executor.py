@@ -38,7 +38,7 @@ from etcd_charm.workload import (
 )
 from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.backups import restoring, schedule
-from etcd_charm.workload.engines import builds, config_files, service
+from etcd_charm.workload.engines import builds, compiled, config_files, service
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import Engine, Prepared, Supplies, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
@@ -405,7 +405,9 @@ class LocalService:
         self._store.demand_room()
         failure = ""
         if step.is_checked and not trial.is_under_way(self.machine):
-            failure = preflight.run_preflight(self.machine, self._desired.settings)
+            failure = preflight.run_preflight(
+                self._engine.as_staged(), self._paths, self._desired.settings
+            )
         if failure:
             failure = f"pre-flight test: {failure}"
         elif self._service.is_running():
@@ -413,6 +415,8 @@ class LocalService:
         else:
             self._engine.builds.activate()
             damage_file.forget(self._paths.data)
+        if failure and compiled.fall_back(self._paths, self._engine.builds, failure):
+            raise Retry("the compiled engine has failed; trying the interpreted one")
         if failure:
             logger.error("the engine %s has failed: %s", staged, failure)
         self._store.trial.change(failed_build=staged, failed_attempt=step.attempt, failure=failure)

@@ -1,4 +1,4 @@
-"""Testing the staged engine as a cluster of one, on loopback and a scratch directory."""
+"""Testing an engine as a cluster of one, on loopback and a scratch directory."""
 
 import json
 import signal
@@ -10,23 +10,23 @@ from typing import Final
 
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload import probes
-from etcd_charm.workload.backups.restoring import Machine, find_ports, open_scratch_folder
+from etcd_charm.workload.backups.restoring import find_ports, open_scratch_folder
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.interface import Engine
 from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine.paths import Paths
 
 START_S: Final = 60.0
 
 
-def run_preflight(machine: Machine, settings: Settings) -> str:
-    """Return what is wrong with the staged engine; empty if nothing is.
+def run_preflight(engine: Engine, paths: Paths, settings: Settings) -> str:
+    """Return what is wrong with an engine; empty if nothing is.
 
     The member's trial shows only that the engine starts on its predecessor's data. Here it also has to
     start on its own, after a crash and after a clean stop, or the next reboot would find that out.
     """
-    engine = machine.engine.as_staged()
     client_url, peer_url = (f"http://127.0.0.1:{port}" for port in find_ports(2))
-    with open_scratch_folder(machine.paths.var) as folder:
+    with open_scratch_folder(paths.var) as folder:
         config = {
             "name": "preflight",
             "data-dir": str(folder / "data"),

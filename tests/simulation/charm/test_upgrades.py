@@ -12,8 +12,10 @@ from tests.simulation.charm.executor_model import GOOD, ExecutorModel
 from tests.simulation.charm.fake_systemd import SERVICE
 from tests.simulation.charm.stories import judge, step_until
 from tests.simulation.charm.whole_model import describe
+from tests.unit.etcd_charm.workload.test_compiled_builds import FITTING, TOO_NEW, write_compiled
 
 NEXT = "0.3.0"
+COMPILED = f"{NEXT}+compiled"
 UNCHECKED = {"check-health-of-refreshed-units": False}
 DEFECTS = ("crashes", "hangs", "fails")
 LONG = pytest.mark.long
@@ -251,3 +253,45 @@ def test_reports_a_rollback_and_keeps_the_newer_version_until_it_ends(deploy: De
     model.rest()
     assert_runs(model, "0.1.0")
     assert {agent.version for agent in model.agents.values()} == {"0.1.0"}
+
+
+@pytest.mark.parametrize(
+    "defect",
+    ["fails.late", *(pytest.param(one, marks=LONG) for one in ("crashes", "crashes.late"))],
+)
+def test_units_with_different_builds_finish_a_rollout(deploy: Deploy, defect: str) -> None:
+    model = deploy(3)
+    wheels = (f"{NEXT}+{defect}", FITTING), (COMPILED, TOO_NEW), (COMPILED, FITTING)
+    for machine, wheel in zip(model.machines, wheels, strict=True):
+        write_compiled(machine.paths.wheelhouse, *wheel)
+    change_to(model, NEXT)
+    assert model.list_versions() == [NEXT, NEXT, COMPILED], describe(model)
+    assert read_codes(model) == {"healthy"}
+    judge(model)
+
+
+@LONG
+def test_an_option_forces_the_interpreted_build(deploy: Deploy) -> None:
+    model = deploy(3)
+    for machine in model.machines:
+        write_compiled(machine.paths.wheelhouse, COMPILED)
+    change_to(model, NEXT)
+    assert_runs(model, COMPILED)
+    model.configure("pause-after-unit-refresh", "first")
+    for value, version, undo in ((False, NEXT, "true"), (True, COMPILED, "false")):
+        model.configure("compiled-engine", value)
+        model.rest()
+        assert f"juju config etcd compiled-engine={undo}" in model.app_status.message
+        assert not model.run_on_leader("resume-refresh")
+        model.rest()
+        assert_runs(model, version)
+
+
+@LONG
+def test_a_rollout_halts_if_both_builds_fail(deploy: Deploy) -> None:
+    model = deploy(3)
+    for machine in model.machines:
+        write_compiled(machine.paths.wheelhouse, f"{NEXT}+crashes.late")
+    change_to(model, f"{NEXT}+fails.late")
+    assert_halted(model)
+    assert f"upgrade to {NEXT}+fails.late failed" in model.app_status.message

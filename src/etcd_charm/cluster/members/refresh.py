@@ -21,6 +21,8 @@ from etcd_charm.cluster.steps import UpgradeMember
 FROM_CHARM = "charm-"
 FROM_BUNDLE = "bundle-"
 """How the names of raftkv's builds begin."""
+AUTO = "-auto"
+"""Ends the name of the charm's build if each machine chooses its compiled or its interpreted wheel."""
 
 
 def find_refresh(facts: Facts) -> Refresh:
@@ -114,6 +116,10 @@ def describe_rollback(application: str, upgrade: Upgrade) -> str:
         return f"{attach} etcd=<etcd {version}>"
     if upgrade.staged.startswith(FROM_BUNDLE):
         return f"{attach} raftkv=<empty file>"
+    if upgrade.staged == upgrade.current + AUTO:
+        return f"juju config {application} compiled-engine=false"
+    if upgrade.current == upgrade.staged + AUTO:
+        return f"juju config {application} compiled-engine=true"
     return f"juju refresh {application} --path <charm of {version}>"
 
 

@@ -14,6 +14,7 @@ import sys
 import tarfile
 import time
 import zipfile
+from collections.abc import Callable, Iterator
 from configparser import ConfigParser
 from configparser import Error as ConfigParserError
 from pathlib import Path
@@ -21,7 +22,7 @@ from typing import Final
 
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.members.refresh import FROM_BUNDLE, FROM_CHARM
+from etcd_charm.cluster.members.refresh import AUTO, FROM_BUNDLE, FROM_CHARM
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.engines.builds import (
     Builds,
@@ -45,7 +46,22 @@ _LATE_IMPORTS: Final = {"pyyaml": "yaml", "cryptography": "cryptography.x509", "
 REMEDY: Final = "attach it again, or an empty file for the engine in the charm"
 
 
-def install_engine(paths: Paths, bundle: Path | None) -> str:
+def name_own_build(paths: Paths) -> str:
+    """Return the name of the charm's interpreted build."""
+    return f"{FROM_CHARM}{_hash_names(paths.wheelhouse)}"
+
+
+def install_interpreted(paths: Paths) -> Path:
+    """Install the charm's interpreted build, without staging it, and return its folder."""
+    target = paths.engines / name_own_build(paths)
+    if not is_installed(target):
+        install_wheelhouse(paths.wheelhouse, target)
+    return target
+
+
+def install_engine(
+    paths: Paths, bundle: Path | None, from_charm: Callable[[Paths], Path] = install_interpreted
+) -> str:
     """Install and stage the engine from the attached bundle, else from the charm; return its version.
 
     A placeholder (an empty resource) counts as not attached. Costs nothing when it is installed.
@@ -55,10 +71,10 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
     """
     if bundle is not None and bundle.is_file() and bundle.stat().st_size > 0:
         target = paths.engines / f"{FROM_BUNDLE}{_hash_file(bundle)}"
-        if not _is_installed(target):
+        if not is_installed(target):
             _install_unless_refused(bundle, target, paths.var / "engine-refused")
     else:
-        target = install_own_build(paths)
+        target = from_charm(paths)
     Builds(paths.engines).stage(target)
     for command in COMMANDS:
         link = paths.commands / command
@@ -69,19 +85,19 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
 
 
 def install_own_build(paths: Paths) -> Path:
-    """Install the engine that came with this charm, without staging it, and return its folder."""
-    target = paths.engines / f"{FROM_CHARM}{_hash_names(paths.wheelhouse)}"
-    if not _is_installed(target):
-        _install_wheelhouse(paths.wheelhouse, target)
-    return target
+    """Return the folder of an engine that came with this charm, installed but not staged."""
+    current = Builds(paths.engines).current
+    if current.name == name_own_build(paths) + AUTO and is_installed(current):
+        return current
+    return install_interpreted(paths)
 
 
-def _is_installed(target: Path) -> bool:
+def is_installed(target: Path) -> bool:
     """An upgrade of the distribution brings another Python, which finds no packages of the former."""
-    return is_intact(target) and _find_packages(target).is_dir()
+    return is_intact(target) and find_packages(target).is_dir()
 
 
-def _find_packages(target: Path) -> Path:
+def find_packages(target: Path) -> Path:
     return target / f"lib/python3.{sys.version_info[1]}/site-packages"
 
 
@@ -106,7 +122,7 @@ def _install_bundle(bundle: Path, target: Path) -> None:
     try:
         with demand_whole("the resource raftkv", REMEDY):
             _unpack_bundle(bundle, unpacked)
-            version = _make_environment(unpacked, target)
+            version = make_environment(unpacked, target)
         _try_engine(target)
         mark_complete(target, version)
     except (host.ProgramFailed, ConfigParserError) as error:
@@ -136,9 +152,16 @@ def _try_engine(target: Path) -> None:
         host.run_program([str(target / "bin/python"), "-I", "-c", code])
 
 
-def _install_wheelhouse(wheelhouse: Path, target: Path) -> None:
+def install_wheelhouse(wheelhouse: Path, target: Path, compiled: Path | None = None) -> None:
+    with reporting_failure():
+        mark_complete(target, make_environment(wheelhouse, target, compiled))
+
+
+@contextlib.contextmanager
+def reporting_failure() -> Iterator[None]:
+    """Raise `NeedsOperator` if a program fails while the block installs the charm's wheels."""
     try:
-        mark_complete(target, _make_environment(wheelhouse, target))
+        yield
     except host.ProgramFailed as error:  # a full disk, for instance
         raise NeedsOperator(
             Code.ENGINE_UNUSABLE, f"the engine cannot be installed: {error}"
@@ -183,24 +206,27 @@ def _unpack_bundle(bundle: Path, target: Path) -> None:
                 shutil.copyfileobj(source, stream)
 
 
-def _make_environment(wheelhouse: Path, target: Path) -> str:
-    """Install the wheels that fit; return the engine's version.
+def make_environment(wheelhouse: Path, target: Path, compiled: Path | None = None) -> str:
+    """Install the wheels that fit, with ``compiled`` in place of the engine's; return its version.
 
     A member may be running from a damaged build, and loads modules late. So its sound files stay.
     """
-    wheels = choose_wheels(sorted(path.name for path in wheelhouse.glob("*.whl")))
-    packages = _find_packages(target)
+    names = choose_wheels(sorted(path.name for path in wheelhouse.glob("*.whl")))
+    wheels = {name.split("-")[0]: wheelhouse / name for name in names}
+    if compiled:
+        wheels["raftkv"] = compiled
+    packages = find_packages(target)
     if not packages.is_dir() or target.resolve() != Builds(target.parent).current:
         shutil.rmtree(target, ignore_errors=True)
     target.parent.mkdir(parents=True, exist_ok=True)
     interpreter = _find_interpreter()
     host.run_program([interpreter, "-m", "venv", "--without-pip", str(target)])
-    for wheel in wheels:
-        with zipfile.ZipFile(wheelhouse / wheel) as archive:
+    for wheel in wheels.values():
+        with zipfile.ZipFile(wheel) as archive:
             _extract_missing(archive, packages)
     _write_commands(target, packages)
     host.run_program([str(target / "bin/python"), "-m", "compileall", "-q", str(packages)])
-    version = next(wheel for wheel in wheels if wheel.startswith("raftkv-")).split("-")[1]
+    version = wheels["raftkv"].name.split("-")[1]
     release = packages / "etcdwire/release.py"  # the first releases have none
     commit = _COMMIT.search(release.read_text()) if release.is_file() else None
     return f"{version}+{commit[1]}" if commit else version
@@ -235,7 +261,7 @@ def choose_wheels(names: list[str]) -> list[str]:
                 Code.ENGINE_UNUSABLE, f"the engine has a wheel without version or tags: {name}"
             )
         distribution = name.split("-")[0].lower()
-        if _fits(name):
+        if fits(name):
             chosen[distribution] = name
     missing = {name.split("-")[0].lower() for name in names} - set(chosen)
     if missing or not any(name.startswith("raftkv-") for name in chosen.values()):
@@ -247,7 +273,7 @@ def choose_wheels(names: list[str]) -> list[str]:
     return sorted(chosen.values())
 
 
-def _fits(wheel: str) -> bool:
+def fits(wheel: str) -> bool:
     """Whether a wheel's tags (PEP 425: python, abi, platform) fit this interpreter."""
     python, abi, system = wheel.removesuffix(".whl").split("-")[-3:]
     minor = sys.version_info[1]

@@ -163,6 +163,8 @@ class Supplies:
     """The application has other units, whether they are members at the moment or not."""
     certificates: tuple[tuple[str, str], ...] = ()
     """Those of related applications that the engine has to go on reading: whose each is, and PEM."""
+    allows_compiled: bool = True
+    """Whether a compiled wheel in the charm may replace the interpreted one."""
 
 
 @frozen

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -11,11 +12,12 @@ from etcd_charm.cluster.members.versions import parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.time_limits import extend_limit
-from etcd_charm.workload.engines import install, log_heads
+from etcd_charm.workload.engines import compiled, install, log_heads
 from etcd_charm.workload.engines.builds import COMPLETE_MARK, CURRENT, Builds, read_version
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.preflight import run_preflight
 
 AUDIT_LOG_MB: Final = 500
 
@@ -45,7 +47,14 @@ class RaftkvEngine(Engine):
         return RaftkvEngine(self._paths, self.builds.staged.name)
 
     def install(self, supplies: Supplies) -> str:
-        return install.install_engine(self._paths, supplies.files.get("raftkv"))
+        bundle = supplies.files.get("raftkv")
+        if not supplies.allows_compiled:
+            return install.install_engine(self._paths, bundle)
+        fastest = partial(compiled.install_fastest, test=self._test_build)
+        return install.install_engine(self._paths, bundle, fastest)
+
+    def _test_build(self, build: Path) -> str:
+        return run_preflight(RaftkvEngine(self._paths, build.name), self._paths, Settings())
 
     def identify(self) -> str:
         return str(self._link.resolve())
