@@ -1,22 +1,27 @@
-# For `charmcraft pack` on Ubuntu. `./run pack` makes a charm of the same layout anywhere, which
-# also runs on several minor versions of Python.
+# `charmcraft pack` makes one charm for each base, with the engine compiled for that base's Python.
+# `./run pack` makes one charm of the same layout for all bases.
 type: charm
-base: ubuntu@24.04
-build-base: ubuntu@24.04
 platforms:
-  amd64:
-  arm64:
+  ubuntu@22.04:amd64:
+  ubuntu@22.04:arm64:
+  ubuntu@24.04:amd64:
+  ubuntu@24.04:arm64:
+  ubuntu@26.04:amd64:
+  ubuntu@26.04:arm64:
 
 parts:
   charm:
     plugin: nil
     source: .
     build-packages:
+      - gcc
+      - libc6-dev
+      - python3-dev
       - python3-venv
     override-build: |
-      # Ubuntu's own setuptools is too old. The charm's lock pins a newer one, PyYAML, and pbr,
-      # which builds charmhelpers.
-      python3 -m venv "$CRAFT_PART_BUILD/../venv"
-      python="$CRAFT_PART_BUILD/../venv/bin/python"
-      grep -E '^(pbr|pyyaml|setuptools)==' requirements/charm.txt | cut -d' ' -f1 | xargs "$python" -m pip install
-      "$python" tools/pack.py --into "$CRAFT_PART_INSTALL" --arch "$CRAFT_ARCH_BUILD_FOR"
+      # Ubuntu's own setuptools is too old. pbr builds charmhelpers, and mypy compiles the engine.
+      venv="$CRAFT_PART_BUILD/../venv"
+      python3 -m venv "$venv"
+      grep -oE '^[a-z][^\\]+' requirements/dev.txt >"$venv/pins.txt"
+      "$venv/bin/python" -m pip install -c "$venv/pins.txt" mypy pbr pyyaml setuptools wheel
+      "$venv/bin/python" tools/pack.py --into "$CRAFT_PART_INSTALL"

@@ -4,7 +4,7 @@
 A charm made here is one file for Python 3.10 to 3.14. What its dependencies have in common is
 packed once: `deps/3.10+3.11+…` holds what is equal for these versions, and `dispatch` takes every
 directory whose name contains the version it runs on. The engine's wheels for all versions lie in
-`engine`, for installing without a network.
+`engine`, for installing without a network. The compiled one lies in `engine/compiled`.
 """
 
 import argparse
@@ -25,6 +25,7 @@ from pathlib import Path
 
 import yaml
 from pack_archive import EXECUTABLES, write_bundle, write_charm
+from pack_compiled import build_tree, has_compiler, name_tree, write_wheel
 from pack_release import RELEASE, name_release, stamp_release
 from pack_sbom import NAME as SBOM
 from pack_sbom import make_sbom
@@ -56,6 +57,8 @@ OPS = ("ops", "pyyaml", "websocket-client", "opentelemetry-api", "typing-extensi
 BASES = (("22.04", "3.10"), ("24.04", "3.12"), ("26.04", "3.14"))
 DOWNLOADS_AT_ONCE = 2
 COMPILED_BUNDLE = "raftkv-engine-compiled.tar.gz"
+CACHE = ROOT / ".cache/pack"
+OWN_MINOR = f"3.{sys.version_info[1]}"
 
 
 @cache
@@ -118,7 +121,10 @@ def main() -> None:
         "--only",
         choices=("offered", "test", "here"),
         help="the charms to deploy, those to test with, or those to deploy on this machine only: "
-        "for its Python, in dist/here",
+        "for its Python, in dist/here; this compiles nothing",
+    )
+    parser.add_argument(
+        "--with-compiled", action="store_true", help="compile the engine despite --only offered"
     )
     parser.add_argument("--into", type=Path, help="write the unpacked charm etcd here, no files")
     parser.add_argument(
@@ -127,13 +133,13 @@ def main() -> None:
         help=f"write only dist/{COMPILED_BUNDLE}, for units with this machine's architecture and Python",
     )
     arguments = parser.parse_args()
-    cache = WheelCache(ROOT / ".cache/pack")
+    cache = WheelCache(CACHE)
     if arguments.compiled:
-        if arguments.arch != find_arch():
-            parser.error(f"--compiled cannot cross-compile: run it on an {arguments.arch} machine")
+        if obstacle := find_obstacle(arguments.arch):
+            parser.error(f"--compiled: {obstacle}")
         if arguments.only or arguments.into:
             parser.error("--compiled packs no charm: leave out --only and --into")
-        Packer(arguments.arch, cache, [f"3.{sys.version_info[1]}"]).pack_compiled(ROOT / "dist")
+        Packer(arguments.arch, cache, [OWN_MINOR]).pack_compiled(ROOT / "dist")
         return
     if arguments.only == "here" and arguments.into is None:
         Packer(find_arch(), cache, find_minors_here()).pack_here(ROOT / "dist/here")
@@ -141,8 +147,21 @@ def main() -> None:
     packer = Packer(arguments.arch, cache)
     if arguments.into is not None:
         packer.assemble_etcd(arguments.into)
+        packer.add_compiled(arguments.into)
         return
-    packer.pack_all(ROOT / "dist", arguments.only)
+    compiles = arguments.with_compiled or not arguments.only
+    packer.pack_all(ROOT / "dist", arguments.only, compiles=compiles)
+
+
+def find_obstacle(arch: str) -> str:
+    """Return why this machine cannot compile the engine; empty if it can."""
+    if sys.platform != "linux" or MACHINES[arch] != platform.machine():
+        return f"compiling needs an {arch} machine with Linux"
+    if OWN_MINOR not in MINORS:
+        return f"compiling needs Python {MINORS[0]} to {MINORS[-1]}"
+    if not has_compiler():
+        return "compiling needs gcc and Python's headers: apt-get install gcc python3-dev"
+    return ""
 
 
 def find_arch() -> str:
@@ -176,7 +195,7 @@ class Packer:
                     self._assemble_other(charm, Path(name) / charm.name)
                     self._write(Path(name) / charm.name, dist / f"{charm.name}.charm")
 
-    def pack_all(self, dist: Path, only: str | None) -> None:
+    def pack_all(self, dist: Path, only: str | None, *, compiles: bool) -> None:
         """Write the charms, the wheel and the bundle, or one group of them."""
         dist.mkdir(exist_ok=True)
         suffix = "" if self._arch == find_arch() else f"_{self._arch}"
@@ -190,7 +209,7 @@ class Packer:
         with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(1) as other_thread:
             others = other_thread.submit(pack_others, Path(name))
             if only != "test":
-                self._pack_etcd(Path(name) / "etcd", dist, suffix)
+                self._pack_etcd(Path(name) / "etcd", dist, suffix, compiles=compiles)
             others.result()
 
     def pack_compiled(self, dist: Path) -> None:
@@ -199,18 +218,55 @@ class Packer:
         with tempfile.TemporaryDirectory() as name:
             wheels = Path(name) / "engine"
             own, _ = self._add_engine(wheels)
-            command = [sys.executable, ROOT / "tools/pack_compiled.py", wheels / own.name]
-            if code := subprocess.call(command):
-                sys.exit(code)
+            (wheels / own.name).unlink()
+            write_wheel(own, self._compile(), wheels)
             write_bundle(list(wheels.glob("*.whl")), dist / COMPILED_BUNDLE)
         keep_release(dist / COMPILED_BUNDLE)
         self._say(f"{COMPILED_BUNDLE}: for Python {', '.join(self._minors)} on {self._arch}")
 
-    def _pack_etcd(self, etcd: Path, dist: Path, suffix: str) -> None:
-        """Write the charm `etcd`, and the engine in it as files of their own."""
+    def _compile(self) -> Path:
+        """Return the tree of the compiled engine."""
+        tree = CACHE / name_tree()
+        if tree.is_dir():
+            self._say(f"the engine is already compiled: {tree.relative_to(ROOT)}")
+        else:
+            self._say(f"compiling the engine for Python {OWN_MINOR}; this takes some minutes")
+            build_tree(tree)
+        return tree
+
+    def add_compiled(self, etcd: Path) -> Path | None:
+        """Add the compiled wheel to the unpacked charm, if this machine can; return its tree."""
+        if obstacle := find_obstacle(self._arch):
+            self._say(f"engine: interpreted only, because {obstacle}")
+            return None
+        tree, wheels = self._compile(), etcd / "engine"
+        write_wheel(next(wheels.glob("raftkv-*.whl")), tree, wheels / "compiled")
+        write_digest(wheels)
+        base = next((f"Ubuntu {name}" for name, one in BASES if one == OWN_MINOR), "no Ubuntu LTS")
+        self._say(
+            f"engine: compiled for Python {OWN_MINOR}, which {base} has; interpreted elsewhere"
+        )
+        return tree
+
+    def _pack_etcd(self, etcd: Path, dist: Path, suffix: str, *, compiles: bool) -> None:
+        """Write the charm `etcd`, and the engine in it as files of their own.
+
+        For the tests, `etcd-interpreted.charm` never has the compiled engine, and `compiled` links
+        to the one in `etcd.charm`.
+        """
+        charm, link = dist / f"etcd{suffix}.charm", dist / f"compiled{suffix}"
+        interpreted = dist / f"etcd-interpreted{suffix}.charm"
         self.assemble_etcd(etcd)
-        self._write(etcd, dist / f"etcd{suffix}.charm")
-        keep_release(dist / f"etcd{suffix}.charm")
+        self._write(etcd, interpreted)
+        link.unlink(missing_ok=True)
+        if compiles and (tree := self.add_compiled(etcd)):
+            self._write(etcd, charm)
+            link.symlink_to(".." / tree.relative_to(ROOT))
+        else:
+            charm.unlink(missing_ok=True)
+            charm.hardlink_to(interpreted)
+            self._say(f"{charm.name}: the same file, without the compiled engine")
+        keep_release(charm)
         drop_endpoints(etcd / "metadata.yaml", LATER_ENDPOINTS)
         self._write(etcd, dist / f"etcd-upgrade{suffix}.charm")
         wheels = sorted((etcd / "engine").glob("*.whl"))
@@ -309,11 +365,16 @@ class Packer:
                 shutil.copyfile(wheel, target / wheel.name)
         own = self._cache.build_project(ROOT, PROJECT_PACKAGES)
         shutil.copyfile(own, target / own.name)
-        digest = hashlib.sha256()
-        for wheel in sorted(target.glob("*.whl")):
-            digest.update(wheel.name.encode() + hashlib.sha256(wheel.read_bytes()).digest())
-        (target / "digest").write_text(digest.hexdigest()[:12] + "\n")
+        write_digest(target)
         return own, pins
+
+
+def write_digest(wheels: Path) -> None:
+    """Write the hash from which units name their build of these wheels."""
+    digest = hashlib.sha256()
+    for wheel in sorted(wheels.rglob("*.whl")):
+        digest.update(wheel.name.encode() + hashlib.sha256(wheel.read_bytes()).digest())
+    (wheels / "digest").write_text(digest.hexdigest()[:12] + "\n")
 
 
 def keep_release(file: Path) -> None:

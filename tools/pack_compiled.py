@@ -1,123 +1,83 @@
-"""Compile the engine's request path with mypyc, for this machine's Python and architecture (ADR 19).
+"""The compiled engine for this machine's Python: a tree that is cached by content, and its wheel.
 
-`pack_compiled.py WHEEL` replaces the project's wheel with its compiled form. It needs its own process,
-because importing pip breaks the distutils that mypyc uses.
+The tree names no commit. The wheel gets that afterwards, so a new commit alone compiles nothing.
 """
 
-import io
+import hashlib
 import os
+import platform
+import re
 import shutil
-import signal
 import subprocess
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, redirect_stdout
+from importlib.metadata import version
 from pathlib import Path
 
-from mypyc.build import mypycify
-from pack_release import RELEASE, stamp_release
-from pack_rewrite import list_bases, list_modules, rewrite
+from pack_release import RELEASE, ROOT, stamp_release
+from pack_wheels import EPOCH, PACKED_SUFFIXES
 
-LIBRARY = "raftkv"
-MYPY_OPTIONS = (
-    "--follow-imports=silent",
-    "--ignore-missing-imports",
-    # The rewritten source has lost its `type: ignore` comments.
-    *(f"--disable-error-code={code}" for code in ("arg-type", "assignment", "attr-defined")),
-)
-C_OPTIONS = ("-O2", "-DNDEBUG", "-fPIC", "-fwrapv", "-fno-semantic-interposition", "-w")
+PACKAGES = ("raftkv", "etcdwire", "kvclient", "kvbackup", "raftkvctl")
+"""The compiled modules, all that they import, and all that may inherit from their classes."""
+COMPILER = ROOT / "tools/pack_mypyc.py"
+OLDEST_GLIBC_MINOR = 17
+"""The engine's dependencies need at least glibc 2.17."""
 
 
-def check_tools() -> None:
-    """Exit with the remedy if this machine cannot compile."""
-    if not (shutil.which("gcc") and Path(sysconfig.get_path("include"), "Python.h").exists()):
-        sys.exit(
-            "pack: --compiled needs gcc and Python's headers: apt-get install gcc python3-dev"
-        )
+def has_compiler() -> bool:
+    return bool(shutil.which("gcc")) and Path(sysconfig.get_path("include"), "Python.h").exists()
 
 
-def compile_wheel(pure: Path) -> None:
+def _list_sources() -> list[Path]:
+    files = (path for package in PACKAGES for path in (ROOT / "src" / package).rglob("*"))
+    return sorted(path for path in files if path.suffix in PACKED_SUFFIXES)
+
+
+def name_tree() -> str:
+    """Return a name that changes with every input of the compilation."""
+    gcc = subprocess.check_output(["gcc", "-dumpfullversion"])
+    tools = (sys.version, version("mypy"), platform.machine(), platform.libc_ver(), gcc)
+    digest = hashlib.sha256(repr(tools).encode())
+    for path in (COMPILER, ROOT / "tools/pack_rewrite.py", *_list_sources()):
+        digest.update(f"{path.relative_to(ROOT)}\n".encode() + path.read_bytes())
+    return f"compiled-{digest.hexdigest()[:16]}"
+
+
+def build_tree(target: Path) -> None:
+    """Write the packages with their extension modules, whole or not at all."""
+    with tempfile.TemporaryDirectory(dir=target.parent) as directory:
+        tree = Path(directory) / "tree"
+        for path in _list_sources():
+            place = tree / path.relative_to(ROOT / "src")
+            place.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(path, place)
+        if subprocess.call([sys.executable, COMPILER, tree]):
+            sys.exit("pack: compiling failed; to pack without it: ./run pack --only offered")
+        tree.rename(target)
+
+
+def _find_tag(tree: Path) -> str:
+    """Return the wheel's tag, with the oldest glibc that has all of its symbols (PEP 600)."""
+    code = b"".join(path.read_bytes() for path in tree.rglob("*.so"))
+    glibc = max([OLDEST_GLIBC_MINOR, *map(int, re.findall(rb"GLIBC_2\.(\d+)", code))])
     python = f"cp3{sys.version_info[1]}"
-    tag = f"{python}-{python}-{sysconfig.get_platform().replace('-', '_')}"
-    with tempfile.TemporaryDirectory(dir=pure.parent) as directory:
-        tree = Path(directory) / "wheel"
-        shutil.unpack_archive(pure, tree, "zip")
-        (tree / RELEASE.removeprefix("src/")).write_text(stamp_release("compiled"))
-        compile_tree(tree, Path(directory) / "c")
-        _run(sys.executable, "-B", "-m", "raftkv", "--version", cwd=tree)
-        (facts,) = tree.glob("*.dist-info/WHEEL")
+    return f"{python}-{python}{sys.abiflags}-manylinux_2_{glibc}_{platform.machine()}"
+
+
+def write_wheel(pure: Path, tree: Path, folder: Path) -> None:
+    """Write the compiled form of the project's wheel into a folder."""
+    folder.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory() as directory:
+        content = Path(directory)
+        shutil.unpack_archive(pure, content, "zip")
+        ignore = shutil.ignore_patterns("__pycache__")
+        shutil.copytree(tree, content, ignore=ignore, dirs_exist_ok=True)
+        (content / RELEASE.removeprefix("src/")).write_text(stamp_release("compiled"))
+        (facts,) = content.glob("*.dist-info/WHEEL")
         text = facts.read_text().replace("Purelib: true", "Purelib: false")
-        facts.write_text(text.replace("py3-none-any", tag))
-        _run(sys.executable, "-m", "wheel", "pack", f"--dest-dir={pure.parent}", tree)
-    pure.unlink()
-
-
-def compile_tree(tree: Path, scratch: Path) -> None:
-    """Put an extension module beside each source file, which stays for tracebacks."""
-    modules = list_modules(tree)
-    others = set(tree.rglob("*.py")) - set(modules)
-    extended = {name for file in others for name in list_bases(file.read_text())}
-    for file in modules:
-        file.write_text(rewrite(file.read_text(), extended))
-    print(f"translating {len(modules)} modules to C", flush=True)
-    names = [str(file.relative_to(tree)) for file in modules]
-    with _working_in(tree), _silent_unless_failing():
-        extensions = mypycify(
-            [*MYPY_OPTIONS, f"--cache-dir={os.devnull}", *names],
-            target_dir=str(scratch),
-            group_name=LIBRARY,
-            multi_file=True,
-        )
-    includes = [f"-I{one}" for one in (sysconfig.get_path("include"), *extensions[0].include_dirs)]
-    sources = [source for extension in extensions for source in extension.sources]
-
-    def compile_file(source: str) -> None:
-        _run("gcc", *C_OPTIONS, *includes, "-c", source, "-o", f"{source}.o")
-
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        for count, _ in enumerate(pool.map(compile_file, sources), 1):
-            if count % 10 == 0:
-                print(f"compiled {count} of {len(sources)} files", flush=True)
-    for extension in extensions:
-        file = tree / (extension.name.replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX"))
-        objects = [f"{source}.o" for source in extension.sources]
-        _run("gcc", "-shared", "-Wl,-Bsymbolic", *objects, "-o", file)
-
-
-@contextmanager
-def _working_in(folder: Path) -> Iterator[None]:
-    former = Path.cwd()
-    os.chdir(folder)
-    try:
-        yield
-    finally:
-        os.chdir(former)
-
-
-@contextmanager
-def _silent_unless_failing() -> Iterator[None]:
-    """Hide the warning that mypyc prints for each generator expression."""
-    try:
-        with redirect_stdout(io.StringIO()) as output:
-            yield
-    except SystemExit:
-        print(output.getvalue(), end="", file=sys.stderr)
-        raise
-
-
-def _run(*command: str | Path, cwd: Path | None = None) -> None:
-    done = subprocess.run(command, cwd=cwd, check=False, capture_output=True, text=True)
-    if done.returncode != 0:
-        lines = done.stderr.strip().splitlines()[-12:]
-        sys.exit("\n".join([f"pack: {command[0]} ended with {done.returncode}:", *lines]))
-
-
-if __name__ == "__main__":
-    try:
-        check_tools()
-        compile_wheel(Path(sys.argv[1]))
-    except KeyboardInterrupt:
-        sys.exit(128 + signal.SIGINT)
+        facts.write_text(text.replace("py3-none-any", _find_tag(tree)))
+        for path in filter(Path.is_file, content.rglob("*")):
+            path.chmod(0o644)  # a wheel holds the modes of its files
+        command = [sys.executable, "-m", "wheel", "pack", f"--dest-dir={folder}", directory]
+        subprocess.check_output(command, env={**os.environ, "SOURCE_DATE_EPOCH": EPOCH})

@@ -33,17 +33,21 @@ jobs:
       - name: Pack the charm for all bases, the engine bundle and the wheels
         if: matrix.packer == 'run'
         run: |
+          sudo apt-get update
+          sudo apt-get install -y gcc python3-dev
           ./run pack
+          test -e dist/compiled
           cp dist/etcd.charm "$RUNNER_TEMP/release/etcd_${{ matrix.arch }}.charm"
           cp dist/raftkv-engine.tar.gz "$RUNNER_TEMP/release/raftkv-engine_${{ matrix.arch }}.tar.gz"
           cp dist/*.whl "$RUNNER_TEMP/release"
-      - name: Pack the charms for Charmhub
+      - name: Pack one charm for each base, for Charmhub
         if: matrix.packer == 'charmcraft'
         run: |
           sudo snap install --classic concierge
           sudo concierge prepare --preset crafts
           charmcraft pack
-          cp ./*.charm "$RUNNER_TEMP/release"
+          # An artifact's file names may not contain a colon.
+          for charm in *.charm; do cp "$charm" "$RUNNER_TEMP/release/${charm//:/-}"; done
       - run: sha256sum -- *.* >SHA256SUMS_${{ matrix.arch }}
         working-directory: ${{ runner.temp }}/release
       - uses: actions/upload-artifact@v4
