@@ -14,7 +14,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from localjuju.machines.nspawn import missing_prerequisites
+from tests.kit.builds import IS_COMPILED, LIBRARY
 from tests.kit.held_mutexes import holds_robust_mutex
+from tests.kit.servers import Cluster
 from tests.kit.sweeps import FIRST_SEED, SWEEP
 from tests.parts import GATE, PARTS, TIERS, Selection, find_group, find_part, select_part
 
@@ -32,6 +34,18 @@ SHOWN_LINES = 30
 """Of a failure, at once: its end, where the exception stands."""
 
 OWN_JUJU = Path(sys.executable).with_name("juju")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _right_build(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Check what a member runs. Without a compiled tree, Python would silently import the source."""
+    gate = pytestconfig.option.gate
+    if gate or IS_COMPILED:
+        with Cluster("raftkv", tmp_path_factory.mktemp("build")) as cluster:
+            maps = Path(f"/proc/{cluster.members[0].process.pid}/maps").read_text()
+        shutil.rmtree(cluster.directory)
+        running = "compiled" if LIBRARY in maps else "interpreted"
+        assert running == (GATE[gate].build if gate else "compiled")
 
 
 @pytest.fixture(autouse=True)
@@ -92,7 +106,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_report_header() -> str:
-    return f"seeds: FIRST_SEED={FIRST_SEED} SWEEP={SWEEP}"
+    build = "compiled" if IS_COMPILED else "interpreted"
+    return f"variables: FIRST_SEED={FIRST_SEED} SWEEP={SWEEP} ENGINE_BUILD={build}"
 
 
 def _select(config: pytest.Config) -> Selection:
@@ -141,7 +156,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatu
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    parts, tiers, _ = _select(config)
+    parts, tiers, *_ = _select(config)
     names = {path: _name_of(path) for path in {item.path for item in items}}
     files = {path for path, name in names.items() if find_part(name) in parts}
     left_out = {item for item in items if item.path not in files or _tier_of(item) not in tiers}

@@ -53,7 +53,9 @@ PARTS = {
     "disks": _daemon("*disk* power_cut* failed_syncs file_systems *space large_stores"),
     "faults": _daemon("failover faults histories partitions *voter* transfers clocks *leases"),
     "engine": ("integration/daemon/*",),
-    "clients": ("integration/*", "conformance/*", "differential/*"),
+    "conformance": ("conformance/api/*", "conformance/raftkvctl/*", "differential/*"),
+    "pythons": ("integration/test_pythons",),
+    "clients": ("integration/*", "conformance/*"),
     "kubernetes": ("kubernetes/*",),
     "charm-simulations": ("simulation/charm/*",),
     "simulations": ("simulation/*",),
@@ -68,19 +70,25 @@ class Selection(NamedTuple):
     parts: tuple[str, ...]
     tiers: tuple[str, ...] = ("long",)
     workers: int = 3
+    build: str = "compiled"
+    """The engine that members and units run; see ``tests/kit/builds.py``."""
 
 
 _SIMULATIONS = ("simulations", "charm-simulations")
+_BOTH = ("default", "long")
 GATE = {
-    "default": Selection(tuple(one for one in PARTS if one not in _SIMULATIONS), ("default",), 4),
-    "simulations": Selection(_SIMULATIONS, ("default", "long"), 2),
-    "engine": Selection(("engine", "faults", "disks", "unit")),
-    "backups": Selection(("backups", "standbys")),
-    "speed": Selection(("speed",), workers=1),
-    "clients": Selection(("clients", "kubernetes")),
+    "default": Selection(
+        tuple(one for one in PARTS if one not in _SIMULATIONS), ("default",), 4, "interpreted"
+    ),
+    "simulations": Selection(_SIMULATIONS, _BOTH, 2, "interpreted"),
+    "pythons": Selection(("pythons",), workers=1, build="interpreted"),
+    "engine": Selection(("engine", "faults", "disks", "conformance"), _BOTH),
+    "backups": Selection(("backups", "standbys"), _BOTH),
+    "speed": Selection(("speed",), _BOTH, workers=1),
+    "clients": Selection(("clients", "kubernetes", "unit")),
     "compiled": Selection(("compiled",), workers=1),
-    "compatibility": Selection(("compatibility", "compatibility-charm")),
-    "localjuju": Selection(("localjuju",)),
+    "compatibility": Selection(("compatibility", "compatibility-charm"), build="interpreted"),
+    "localjuju": Selection(("localjuju",), build="interpreted"),
     "manual": Selection(("manual", "manual-recovery", "manual-charmhub"), workers=2),
     "charm-life": Selection(
         tuple(
@@ -96,7 +104,7 @@ GATE = {
 
 
 def select_part(name: str) -> Selection:
-    return Selection((name,), TIERS, workers=2)
+    return Selection((name,), TIERS, workers=2, build="interpreted")
 
 
 def find_part(name: str) -> str:

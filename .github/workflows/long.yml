@@ -30,6 +30,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # tests unpack earlier releases
+      - uses: actions/setup-python@v6
+        with:
+          python-version: |
+            3.10
+            3.14
+            3.12
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"

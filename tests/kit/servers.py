@@ -20,13 +20,14 @@ from typing import Any
 
 from kvclient import Client, RequestError
 from raftkv.replica.members.levels import USUAL_LEVEL
+from tests.kit.builds import COMPILED_TREE, INTERPRETED_TREE, IS_COMPILED
 from tests.kit.waiting import wait_for
 
 START_TIMEOUT_S = 20.0
 PATIENT_S = 20.0
 _TRACEBACK = "Traceback (most recent call last)"
 ROOT = Path(__file__).resolve().parents[2]
-SOURCES = os.environ.get("ENGINE_SOURCES", str(ROOT / "src"))
+SOURCES = os.environ.get("ENGINE_SOURCES", str(COMPILED_TREE if IS_COMPILED else INTERPRETED_TREE))
 """The code of the programs that tests start. The variable may name an unpacked wheel."""
 NEWEST = ROOT / ".cache/newest"
 """Where ``./run test-long`` puts the newest etcd and etcdctl, if Go is here to build them."""

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from tests.kit.authority import Authority
-from tests.kit.servers import Process, free_ports
+from tests.kit.servers import SOURCES, Process, free_ports
 
 
 class TlsCluster:
@@ -78,7 +78,7 @@ class TlsCluster:
             env={
                 **os.environ,
                 "ETCDCTL_API": api,
-                "PYTHONPATH": str(Path(__file__).resolve().parents[2] / "src"),
+                "PYTHONPATH": SOURCES,
             },
             capture_output=True,
             text=True,

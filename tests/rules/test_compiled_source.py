@@ -1,4 +1,4 @@
-"""The source stays fit for ``./run pack --compiled``. The long part ``compiled`` runs the result."""
+"""The source stays fit for mypyc. The gate runs the result."""
 
 import dataclasses
 import runpy

@@ -109,6 +109,7 @@ def test_a_missing_program_fails_at_the_start():
     )
     assert done.returncode == 1
     assert b"  gcc: apt-get install gcc\n" in done.stderr
+    assert b"  python3.14: micromamba create -p DIR -c conda-forge python=3.14;" in done.stderr
 
 
 @pytest.mark.parametrize("command", ["test-long", "test-release"])

@@ -18,6 +18,24 @@ def test_every_part_has_files():
     assert {find_part(name) for name in NAMES} == set(PARTS)
 
 
-def test_the_gate_runs_each_default_and_long_test_once():
-    taken = [(part, tier) for one in GATE.values() for part in one.parts for tier in one.tiers]
-    assert sorted(taken) == sorted((part, tier) for part in PARTS for tier in ("default", "long"))
+def list_taken(build):
+    chosen = [one for one in GATE.values() if one.build == build]
+    return [(part, tier) for one in chosen for part in one.parts for tier in one.tiers]
+
+
+def test_the_gate_runs_each_default_test_once_interpreted():
+    taken = [part for part, tier in list_taken("interpreted") if tier == "default"]
+    assert sorted(taken) == sorted(PARTS)
+
+
+def test_the_gate_runs_each_long_test_once():
+    taken = list_taken("interpreted") + list_taken("compiled")
+    beyond_default = [one for one in taken if one[1] != "default"]
+    assert sorted(beyond_default) == sorted((part, "long") for part in PARTS)
+
+
+def test_the_gate_runs_the_daemon_and_the_charm_compiled():
+    daemon = ("integration/daemon/", "conformance/api/", "conformance/raftkvctl/", "differential/")
+    for tier, folders in (("default", daemon), ("long", (*daemon, "integration/etcd/"))):
+        for part in {find_part(name) for name in NAMES if name.startswith(folders)}:
+            assert list_taken("compiled").count((part, tier)) == 1

@@ -82,7 +82,8 @@ def run_part(suite: Suite, part: str) -> Result:
     workers = os.environ.get("TEST_WORKERS") or suite.parts[part].workers
     command = [*PYTEST, *OPTIONS, f"{suite.option}={part}", f"-n{workers}"]
     command += ["-o", "faulthandler_exit_on_timeout=false"]
-    seeds = {
+    variables = {
+        "ENGINE_BUILD": suite.parts[part].build,
         "SWEEP": str(suite.sweep),
         "FIRST_SEED": os.environ.get("CHARM_SEED") or str(int(commit[:6], 16)),
     }
@@ -90,7 +91,7 @@ def run_part(suite: Suite, part: str) -> Result:
     with log.open("w") as output:
         tests = subprocess.Popen(
             command,
-            env={**seeds, **os.environ},
+            env={**variables, **os.environ},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,

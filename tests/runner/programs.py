@@ -8,7 +8,9 @@ from pathlib import Path
 
 from tests.kit.releases import RELEASES, ROOT
 
-_CONDA = "micromamba create -p DIR -c conda-forge rclone seaweedfs python=3.12; PATH=$PATH:DIR/bin"
+PYTHONS = ("python3.10", "python3.12", "python3.14")
+"""Those of the supported Ubuntu releases."""
+_CONDA = "micromamba create -p DIR -c conda-forge {}; PATH=$PATH:DIR/bin"
 INSTALLED_BY_HAND = {
     "go": "install Go 1.26 or later from https://go.dev/dl",
     "npm": "apt-get install npm",
@@ -16,13 +18,14 @@ INSTALLED_BY_HAND = {
     "gcc": "apt-get install gcc",
     "Python.h": "apt-get install python3-dev",
     "earlier releases": "git fetch --unshallow",
-    **dict.fromkeys(("rclone", "weed", "python3.12"), _CONDA),
+    **dict.fromkeys(("rclone", "weed"), _CONDA.format("rclone seaweedfs")),
+    **{name: _CONDA.format(name.replace("python", "python=")) for name in PYTHONS},
 }
 ONLY_FOR = {
-    "rclone": "backups",
-    "weed": "backups",
-    "python3.12": "clients",
-    "Python.h": "compiled",
+    "rclone": {"backups"},
+    "weed": {"backups"},
+    **{name: {"pythons"} for name in PYTHONS},
+    "python3.12": {"pythons", "clients"},
 }
 INSTALLED_BY_RUN = {
     "etcd": "etcd",
@@ -45,11 +48,11 @@ def _succeeds(*command: str) -> bool:
         return False
 
 
-def _is_installed(name: str) -> bool:
+def is_installed(name: str) -> bool:
     match name:
         case "Python.h":
             return Path(sysconfig.get_path("include"), name).exists()
-        case "python3.12":
+        case _ if name in PYTHONS:
             return _succeeds(name, "-c", "import ensurepip")
         case "earlier releases":
             return _succeeds("git", "cat-file", "-e", RELEASES[0])
@@ -60,7 +63,7 @@ def list_missing(parts: Collection[str]) -> list[str]:
     """Return a line for each installation that these parts need."""
     missing: dict[str, list[str]] = {}
     for name, remedy in INSTALLED_BY_HAND.items():
-        if (name not in ONLY_FOR or ONLY_FOR[name] in parts) and not _is_installed(name):
+        if (name not in ONLY_FOR or ONLY_FOR[name] & set(parts)) and not is_installed(name):
             missing.setdefault(remedy, []).append(name)
     return [f"{', '.join(names)}: {remedy}" for remedy, names in missing.items()]
 

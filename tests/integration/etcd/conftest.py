@@ -7,6 +7,7 @@ tests of a module tell one story, in order.
 import os
 import secrets
 import shutil
+import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,9 +16,11 @@ import jubilant
 import pytest
 
 from tests.integration.etcd.controller import add_model, allow_ssh
+from tests.kit.builds import IS_COMPILED
 
 ROOT = Path(__file__).resolve().parents[3]
-ETCD = ROOT / "dist/etcd.charm"
+INTERPRETED = ROOT / "dist/etcd-interpreted.charm"
+ETCD = ROOT / "dist/etcd.charm" if IS_COMPILED else INTERPRETED
 EASYRSA = ROOT / "dist/easyrsa.charm"
 CONSUMER = ROOT / "dist/etcd-consumer.charm"
 AUTHORITY = ROOT / "dist/csr-authority.charm"
@@ -32,8 +35,16 @@ NETWORK = os.environ.get("JUJU_NETWORK", "ipv4")
 """What the machines have: ``JUJU_NETWORK=ipv6 ./run test-long tests/integration/etcd``."""
 
 
+def read_charm_version() -> str:
+    """Return the packed charm's version, which is also that of its interpreted engine."""
+    with zipfile.ZipFile(ETCD) as charm:
+        return charm.read("version").decode().strip()
+
+
 class Model(jubilant.Juju):
     """Waits long for a slow machine, and not at all for one that cannot start."""
+
+    _checked: frozenset[str] = frozenset()
 
     def run(self, unit, action, params=None, *, wait=TIMEOUT_S):
         """Juju's default of a minute includes the hooks that run before the action."""
@@ -55,9 +66,19 @@ class Model(jubilant.Juju):
             failed = any("error" in machine.machine_status.current for machine in machines)
             return failed or (error is not None and error(status))
 
-        return super().wait(
+        status = super().wait(
             ready, error=is_without_hope, delay=delay, timeout=timeout, successes=successes
         )
+        if IS_COMPILED:
+            self._check_build(status)
+        return status
+
+    def _check_build(self, status: jubilant.Status) -> None:
+        """Fail if a new application has fallen back. A test may change its engine later."""
+        for name, app in status.apps.items():
+            if app.charm_name == "etcd" and app.version and name not in self._checked:
+                self._checked |= {name}
+                assert app.version != read_charm_version(), f"{name} runs the interpreted engine"
 
 
 @contextmanager

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.etcd.conftest import ETCD
+from tests.integration.etcd.conftest import INTERPRETED
 from tests.kit.servers import NEWEST, ROOT
 
 DIGEST = "engine/digest"
@@ -103,7 +103,7 @@ def rewrite(archive: bytes, change: Callable[[str, bytes], bytes]) -> bytes:
 
 
 def make_charm(folder: Path, defect: str) -> Path:
-    """Return this charm with an engine that has a defect, and its name as the commit."""
+    """Return this charm with an interpreted engine that has a defect, and its name as the commit."""
     file, function, line = DEFECTS[defect]
 
     def change_engine(name: str, data: bytes) -> bytes:
@@ -123,5 +123,5 @@ def make_charm(folder: Path, defect: str) -> Path:
         return defect.encode() if name == DIGEST else data
 
     charm = folder / f"{defect}.charm"
-    charm.write_bytes(rewrite(ETCD.read_bytes(), change_charm))
+    charm.write_bytes(rewrite(INTERPRETED.read_bytes(), change_charm))
     return charm

@@ -13,6 +13,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.kit.builds import COMPILED_TREE
+from tests.kit.sweeps import weekly_after_first
+from tests.runner.programs import PYTHONS
+
 ROOT = Path(__file__).resolve().parents[3]
 DISTRIBUTION = re.compile(r"/([^/-]+)-([^/-]+)(?:-[^/]*\.whl|\.dist-info/METADATA)$")
 PACK = """
@@ -23,6 +27,8 @@ import pack, pack_archive, pack_release
 pack_release.read_commit = lambda: sys.argv[1]  # the copy has no history
 packer = pack.Packer(pack.find_arch(), pack.WheelCache(Path(".cache/pack")))
 packer.assemble_etcd(Path("unpacked"))
+if sys.argv[2] == "True":
+    packer.add_compiled(Path("unpacked"))
 pack_archive.write_charm(Path("unpacked"), Path("etcd.charm"))
 """
 
@@ -53,7 +59,8 @@ def copy_sources(folder: Path, *rebuilt: str) -> None:
 
 def pack(folder: Path, commit: str) -> Path:
     copy_sources(folder, "project-")
-    subprocess.run([sys.executable, "-c", PACK, commit], cwd=folder, umask=0o077, check=True)
+    command = [sys.executable, "-c", PACK, commit, str(COMPILED_TREE.exists())]
+    subprocess.run(command, cwd=folder, umask=0o077, check=True)
     return folder / "etcd.charm"
 
 
@@ -77,33 +84,64 @@ def test_the_same_sources_give_the_same_bytes(charm: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.long
-def test_charmcrafts_recipe_builds_the_charm(charm: Path, tmp_path: Path) -> None:
-    """Run the recipe as charmcraft does: with Ubuntu 24.04's Python and no other package."""
-    find = ["python3.12", "-c", "import ensurepip, sys; print(sys.executable)"]
+@pytest.mark.skipif(not shutil.which("gcc"), reason="needs gcc")
+def test_only_a_change_of_the_engine_compiles_again(tmp_path: Path) -> None:
+    def name_tree_after(*changed: str) -> bytes:
+        for name in changed:
+            with (tmp_path / name).open("a") as file:
+                file.write("\n")
+        command = [sys.executable, "-c", "import pack; print(pack.name_tree())"]
+        return subprocess.check_output(command, cwd=tmp_path / "tools")
+
+    copy_sources(tmp_path)
+    first = name_tree_after()
+    assert name_tree_after("README.md", "tests/parts.py", "src/etcd_charm/__init__.py") == first
+    inputs = ("src/raftkv/raft/core.py", "src/etcdwire/messages.py", "tools/pack_rewrite.py")
+    assert len({first, *map(name_tree_after, inputs)}) == 4
+
+
+def test_charmcraft_builds_for_every_base(charm: Path) -> None:
+    with zipfile.ZipFile(charm) as archive:
+        bases = json.loads(archive.read("manifest.yaml"))["bases"]
+    wanted = [f"ubuntu@{base['channel']}:{arch}" for base in bases for arch in ("amd64", "arm64")]
+    assert list(yaml.safe_load((ROOT / "charmcraft.yaml").read_text())["platforms"]) == wanted
+
+
+@weekly_after_first(
+    ("program", "has_gcc"), [("python3.12", False), *((name, True) for name in PYTHONS)]
+)
+@pytest.mark.long
+def test_charmcrafts_recipe_builds_the_charm(tmp_path: Path, program: str, has_gcc: bool) -> None:
+    """Run the recipe as charmcraft does: with Ubuntu's Python and no other package."""
+    find = [program, "-c", "import ensurepip, sys; print(sys.executable)"]
     try:
         python = subprocess.run(find, capture_output=True, text=True, check=True).stdout.strip()
     except (FileNotFoundError, subprocess.CalledProcessError):
-        pytest.skip("needs python3.12 with venv in PATH")
+        pytest.skip(f"needs {program} with venv in PATH")
     build, install, programs = (tmp_path / name for name in ("build", "install", "bin"))
     copy_sources(build, "project-", "built-")
     programs.mkdir()
     (programs / "python3").symlink_to(python)
-    with zipfile.ZipFile(charm) as archive:
+    for name in ("bash", "grep"):
+        (programs / name).symlink_to(shutil.which(name))
+    with zipfile.ZipFile(ROOT / "dist/etcd-interpreted.charm") as archive:
         names = set(archive.namelist())
-        arch = archive.read("architecture").decode().strip()
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {
-        "PATH": f"{programs}:{os.defpath}",
+        "PATH": f"{programs}:{os.defpath}" if has_gcc else str(programs),
         "PIP_NO_CACHE_DIR": "1",
         "CRAFT_PART_BUILD": str(build),
         "CRAFT_PART_INSTALL": str(install),
-        "CRAFT_ARCH_BUILD_FOR": arch,
     }
     recipe = yaml.safe_load((ROOT / "charmcraft.yaml").read_text())["parts"]["charm"]
-    assert "python3-venv" in recipe["build-packages"]
+    assert {"gcc", "python3-dev", "python3-venv"} <= set(recipe["build-packages"])
     command = ["bash", "-euo", "pipefail", "-c", recipe["override-build"]]
-    subprocess.run(command, cwd=build, env=environment, check=True)
+    said = subprocess.check_output(command, cwd=build, env=environment, text=True)
+    assert ("engine: compiled" if has_gcc else "because compiling needs gcc") in said
     built = {str(path.relative_to(install)) for path in install.rglob("*") if path.is_file()}
-    assert built == {name for name in names if not name.endswith("/")}
+    tag = program.replace("python3.", "cp3")
+    compiled = {name for name in built if re.match(f"engine/compiled/raftkv-.*-{tag}-many", name)}
+    assert len(compiled) == has_gcc
+    assert built - compiled == {name for name in names if not name.endswith("/")}
 
 
 @pytest.mark.parametrize(

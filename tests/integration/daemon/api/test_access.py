@@ -256,7 +256,6 @@ def test_a_wrong_token_flag_is_one_line() -> None:
             text=True,
             check=False,
             timeout=10,
-            cwd=Path(__file__).resolve().parents[4] / "src",
         )
         assert done.returncode == 1
         assert text in done.stderr

@@ -29,7 +29,7 @@ from raftkv.proxy.namespace import SHOW_ALL_KEYS
 from raftkvctl.__main__ import run
 from tests.conformance.api import runner
 from tests.kit.authority import Authority
-from tests.kit.servers import Cluster, Process, free_ports, is_healthy
+from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
 
@@ -352,7 +352,7 @@ def test_both_sides_with_tls(tmp_path: Path) -> None:
 )  # fmt: skip
 def test_mistakes_are_told(flag: str, text: str) -> None:
     command = [sys.executable, "-m", "raftkv", "grpc-proxy", "start", flag]
-    environment = {**os.environ, "PYTHONPATH": "src"}
+    environment = {**os.environ, "PYTHONPATH": SOURCES}
     done = subprocess.run(
         command, capture_output=True, text=True, env=environment, check=False, timeout=20
     )

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.servers import Cluster, command_of, free_ports
+from tests.kit.servers import SOURCES, Cluster, command_of, free_ports
 
 pytestmark = pytest.mark.long
 
@@ -22,7 +22,7 @@ def run(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
         text=True,
         timeout=30,
         check=False,
-        env={"PYTHONPATH": str(Path(__file__).resolve().parents[4] / "src")},
+        env={"PYTHONPATH": SOURCES},
     )
 
 

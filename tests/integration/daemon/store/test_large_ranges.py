@@ -16,7 +16,7 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
-from kvclient import Client
+from kvclient import Client, RequestError
 from tests.integration.daemon.api.test_special_requests import ask as ask_and_half_close
 from tests.integration.daemon.server.test_nothing_blocks import LAG_MAX_S, longest_lag_s
 from tests.kit.disks import ram_disk
@@ -87,6 +87,15 @@ def test_as_one_message_and_as_many(endpoint: str) -> None:
                 at += 1
             seen += [kv.key for kv in decode(m.RangeResponse, body[at + 1 :]).kvs]
         assert seen == KEYS
+
+
+def test_a_refused_stream_leaves_its_connection_open(endpoint: str) -> None:
+    path = b"/etcdserverpb.KV/RangeStream"
+    descending = m.RangeRequest(b"big/", b"big0", sort_order=m.SortOrder.DESCEND)
+    with Client([endpoint]) as client, contextlib.closing(client.dial()) as connection:
+        with pytest.raises(RequestError, match="does not support custom sort orders"):
+            list(connection.stream(path, encode(descending), 10))
+        assert KEYS[0] in b"".join(connection.stream(path, encode(m.RangeRequest(KEYS[0])), 10))
 
 
 def test_sorted(endpoint: str) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import jubilant
 
-from tests.integration.etcd.conftest import ROOT
+from tests.integration.etcd.conftest import ETCD, ROOT
 from tests.integration.etcd.stories import (
     is_healthy,
 )
@@ -19,7 +19,9 @@ SNAPSHOT = re.compile(r"path: (\S+)")
 
 
 def open_shell(directory: Path, model: str = "") -> Shell:
-    (directory / "dist").symlink_to(ROOT / "dist")
+    (directory / "dist").mkdir()
+    for file in ROOT.glob("dist/*"):
+        (directory / "dist" / file.name).symlink_to(ETCD if file.name == "etcd.charm" else file)
     return Shell(directory, {"JUJU_MODEL": model} if model else {})
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from kvclient import Client
 from kvclient.errors import KvClientError
+from tests.kit.builds import INTERPRETED_TREE
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
@@ -40,6 +41,7 @@ def test_it_stops_and_begins_again_with_all_that_was_acknowledged(tmp_path: Path
         member.stop()
         module = usual.index("-m")
         member.arguments = [*usual[:module], "-c", _BROKEN, *usual[module + 2 :]]
+        member.sources = str(INTERPRETED_TREE)  # a compiled method cannot be replaced
         assert member.arguments[0] == sys.executable
         member.start()
         cluster.wait_healthy()
@@ -58,7 +60,7 @@ def test_it_stops_and_begins_again_with_all_that_was_acknowledged(tmp_path: Path
             text = member.log.read_text()
             assert "two and two are five" in text
             assert "files are kept as they are" in text
-            member.arguments = usual
+            member.arguments, member.sources = usual, cluster.sources
             member.start()
             cluster.wait_healthy()
             found = client.get(b"before")
