@@ -18,6 +18,7 @@ from localjuju.errors import MachineGone, Refused
 from localjuju.machines import cgroups, clocks, disks, rootfs
 from localjuju.machines.launch_script import LAUNCH_SCRIPT
 from localjuju.machines.network import Network
+from localjuju.machines.pidfd import open_pidfd
 from localjuju.records.network.addresses import as_host, ipv6_of, is_ipv6
 
 BOOT_SECONDS_MAX = 60.0
@@ -262,7 +263,7 @@ class Container:
             return True
         if process_start(self.pid) != self.started:
             return True
-        handle = os.pidfd_open(self.pid)
+        handle = open_pidfd(self.pid)
         try:
             limit = None if timeout is None else int(timeout * 1000)
             poller = select.poll()

@@ -12,6 +12,7 @@ from typing import IO
 
 from localjuju.errors import MachineGone
 from localjuju.machines.nspawn import Container
+from localjuju.machines.pidfd import open_pidfd
 
 DRAIN_SECONDS = 0.2  # for output of processes that a hook left behind with its pipes
 KILL_AGAIN_SECONDS = 0.1
@@ -129,7 +130,7 @@ def _pump(
         streams: dict[str, IO[bytes]] = {"stdout": process.stdout, "stderr": process.stderr}
         for name, stream in streams.items():
             selector.register(stream, selectors.EVENT_READ, name)
-        exit_handle = os.pidfd_open(process.pid)
+        exit_handle = open_pidfd(process.pid)
         selector.register(exit_handle, selectors.EVENT_READ, "exit")
         try:
             while len(selector.get_map()) > 1 or not ended:

@@ -1,6 +1,5 @@
 """What the machine's OpenSSL says of certificates. raftkv and the charm's own client go by it too."""
 
-import os
 import re
 import ssl
 import subprocess
@@ -8,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 from typing import Final
+
+from kvclient.connections.memory_files import open_memory_file
 
 TIMEOUT_S: Final = 30.0
 VERIFY: Final = ("openssl", "verify", "-purpose", "sslserver", "-auth_level", "2")
@@ -18,8 +19,9 @@ _WEAK: Final = ("EE_KEY_TOO_SMALL", "CA_MD_TOO_WEAK")
 @contextmanager
 def open_in_memory(text: str) -> Iterator[int]:
     """Give the descriptor of a file with this text. The disk may be full."""
-    with os.fdopen(os.memfd_create("pem"), "w") as file:
-        print(text, file=file, flush=True)
+    with open_memory_file() as file:
+        file.write(f"{text}\n".encode())
+        file.flush()
         yield file.fileno()
 
 

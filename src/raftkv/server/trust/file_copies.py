@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import os
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from kvclient.connections.memory_files import open_memory_file
 from raftkv.server.settings.config import TlsFiles
 
 
@@ -28,7 +28,7 @@ def opening_copies(files: TlsFiles, contents: Mapping[str, bytes]) -> Iterator[T
         def copy(path: str) -> str:
             if path not in contents:
                 return path
-            file = stack.enter_context(os.fdopen(os.memfd_create("tls"), "wb"))
+            file = stack.enter_context(open_memory_file())
             file.write(contents[path])
             file.flush()
             return f"/proc/self/fd/{file.fileno()}"
