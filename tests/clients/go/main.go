@@ -137,8 +137,12 @@ func stayInNamespace(ctx context.Context, client *clientv3.Client) {
 }
 
 func copyAndFollow(ctx context.Context, client *clientv3.Client) {
-	for i := range 2500 { // three pages
-		must(client.Put(ctx, fmt.Sprintf("go/mirrored/%04d", i), "1"))
+	for batch := range 25 { // 2,500 keys are three pages
+		var puts []clientv3.Op
+		for i := range 100 {
+			puts = append(puts, clientv3.OpPut(fmt.Sprintf("go/mirrored/%02d%02d", batch, i), "1"))
+		}
+		must(client.Txn(ctx).Then(puts...).Commit())
 	}
 	syncer := mirror.NewSyncer(client, "go/mirrored/", 0)
 	pages, errors := syncer.SyncBase(ctx)
