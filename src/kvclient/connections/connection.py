@@ -116,11 +116,11 @@ class Connection:
         until_s = time.monotonic() + timeout_s
         self._session = ClientSession()
         self._was_answered = False
-        raw = self._socket = connect(place, timeout_s)
-        if tls is not None:
+        raw = self._socket = connect(place, timeout_s, tls, server_name)
+        if isinstance(raw, ssl.SSLSocket):
             try:
                 raw.settimeout(max(until_s - time.monotonic(), 0.001))
-                self._socket = tls.wrap_socket(raw, server_hostname=server_name)
+                raw.do_handshake()
             except ssl.SSLError as error:
                 raw.close()
                 raise Unavailable(

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import re
 import socket
+import ssl
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent import futures
@@ -208,11 +209,15 @@ def ask_places(address: Address, flags: int = 0) -> list[Place]:
     return [(family, place) for family, _, _, _, place in found]
 
 
-def connect(place: Place, timeout_s: float | None) -> socket.socket:
-    """Connect to one address. Raises OSError when that fails."""
+def connect(
+    place: Place, timeout_s: float | None, tls: ssl.SSLContext | None = None, server_name: str = ""
+) -> socket.socket:
+    """Connect to one address, without a TLS handshake. Raises OSError when that fails."""
     family, where = place
     raw = socket.socket(family, socket.SOCK_STREAM)
     try:
+        if tls is not None:  # older Pythons leak a socket that is wrapped after a reset
+            raw = tls.wrap_socket(raw, server_hostname=server_name, do_handshake_on_connect=False)
         raw.settimeout(timeout_s)
         raw.connect(where)
         if family != socket.AF_UNIX:
