@@ -38,9 +38,13 @@ def find(client: Client, member_id: int) -> Member | None:
 
 def invite(cluster: Cluster, client: Client, *, is_learner: bool) -> tuple[Process, int]:
     """Add a member to a cluster: its process, not started yet, and its id."""
+    joiner = make_joiner(cluster)
+    return joiner, client.member_add([joiner.peer_url], is_learner=is_learner).member_id
+
+
+def make_joiner(cluster: Cluster) -> Process:
     founder = cluster.members[0]
     client_url, peer_url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-    added = client.member_add([peer_url], is_learner=is_learner)
     log = cluster.directory / "joiner.log"
     joiner = Process("joiner", list(founder.arguments), client_url, peer_url, log)
     for flag, value in {
@@ -54,7 +58,7 @@ def invite(cluster: Cluster, client: Client, *, is_learner: bool) -> tuple[Proce
     }.items():
         joiner.arguments[joiner.arguments.index(flag) + 1] = value
     joiner.arguments.append("--initial-cluster-state=existing")
-    return joiner, added.member_id
+    return joiner
 
 
 @pytest.mark.parametrize("is_learner", [True, False])
@@ -125,9 +129,11 @@ def test_a_new_voter_may_fetch_the_state_for_longer_than_it_may_stay_away(tmp_pa
     flags = [*SLOW_COPIES, "--new-voter-timeout=6s"]
     with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:
         make_slow_to_copy(cluster, client, 8)
-        joiner, _ = invite(cluster, client, is_learner=False)
+        joiner = make_joiner(cluster)
         cluster.members.append(joiner)
-        joiner.start()
+        joiner.start()  # first, because a slow start would use up the timeout
+        wait_for(lambda: "cannot join yet" in joiner.log.read_text(), 30, "it asks to join")
+        client.member_add([joiner.peer_url], is_learner=False)
         wait_for(lambda: "ready to serve" in joiner.log.read_text(), 30, "it votes")
 
 
