@@ -201,8 +201,8 @@ class Http2Calls:
             # The answer is on its way already; only ranges are answered in pieces.
             if begun is not None:
                 begun.fail(Code.DEADLINE_EXCEEDED)
-            reason = frames.INTERNAL_ERROR if begun is None else frames.CANCEL
-            self.session.reset(stream_id, reason)
+            is_read = begun is not None or open_stream.head.path == RANGE_PATH
+            self.session.reset(stream_id, frames.CANCEL if is_read else frames.INTERNAL_ERROR)
             self.touch()
             return
         counter = self.dispatcher.counters[open_stream.head.path]

@@ -202,10 +202,12 @@ class RelayedCalls:
 
     def _on_deadline(self, stream_id: int) -> None:
         """As the member does with other calls: see ``http2_calls``."""
-        if self._session.streams[stream_id].pending is None:
+        stream = self._session.streams[stream_id]
+        if stream.pending is None:
             self.refuse(stream_id, TIMEOUT.code, TIMEOUT.message)
         else:  # the response has begun, and flow control holds back the rest
-            self._session.reset(stream_id, frames.INTERNAL_ERROR)
+            is_read = stream.head.route == f.RANGES
+            self._session.reset(stream_id, frames.CANCEL if is_read else frames.INTERNAL_ERROR)
             self._connection.touch()
 
     def _slot_of(self, head: Head) -> int:

@@ -156,14 +156,20 @@ def test_the_same_over_http2(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("workers", [pytest.param(0, marks=pytest.mark.long), 1])
+@pytest.mark.parametrize("method", [b"Range", pytest.param(b"Put", marks=pytest.mark.long)])
 def test_a_deadline_resets_a_response_that_flow_control_holds(
-    tmp_path: Path, workers: int
+    tmp_path: Path, workers: int, method: bytes
 ) -> None:
+    """Go's client reports CANCEL as a timeout, but may repeat the call: a write must not get it."""
+    request, code = {
+        b"Range": (m.RangeRequest(b"k", serializable=True), frames.CANCEL),
+        b"Put": (m.PutRequest(b"k", b"", prev_kv=True), frames.INTERNAL_ERROR),
+    }[method]
     head = encode_headers((
-        (b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/etcdserverpb.KV/Range"),
+        (b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/etcdserverpb.KV/" + method),
         (b":authority", b"x"), (b"content-type", b"application/grpc"), (b"grpc-timeout", b"2S"),
     ))  # fmt: skip
-    body = grpc.frame(encode(m.RangeRequest(b"k", serializable=True)))
+    body = grpc.frame(encode(request))
     with (
         Cluster("raftkv", tmp_path, flags=[f"--workers={workers}"]) as one,
         one.client() as client,
@@ -174,5 +180,5 @@ def test_a_deadline_resets_a_response_that_flow_control_holds(
             raw.sendall(frames.PREFACE + frames.build(frames.SETTINGS, 0, 0, b""))
             raw.sendall(frames.build(frames.HEADERS, frames.END_HEADERS, 1, head))
             raw.sendall(frames.build(frames.DATA, frames.END_STREAM, 1, body))
-            reset = frames.build(frames.RST_STREAM, 0, 1, frames.INTERNAL_ERROR.to_bytes(4, "big"))
+            reset = frames.build(frames.RST_STREAM, 0, 1, code.to_bytes(4, "big"))
             assert b"v" * 1000 in read_until(raw, reset)
