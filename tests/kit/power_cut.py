@@ -52,6 +52,8 @@ def read_trace(path: Path) -> Iterator[Call]:
     parents = {thread: parent for parent, thread in _find_threads(lines)}
     for line in lines:
         pid, stamp, rest = line.split(None, 2)
+        # Another thread may get the descriptor before `close` returns.
+        rest = re.sub(r"^(close\(\d+) <unfinished \.\.\.>", r"\1) = 0", rest)
         if rest.endswith("<unfinished ...>"):
             begun[pid] = rest.removesuffix("<unfinished ...>")
             continue

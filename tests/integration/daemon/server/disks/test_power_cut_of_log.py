@@ -53,3 +53,10 @@ def read_terms(directory: Path) -> dict[int, int]:
     contents = read_log(directory)[0]
     terms: dict[int, int] = {contents.start_index: contents.start_term}
     return terms | {entry.index: entry.term for entry in contents.entries}
+
+
+def test_a_traced_close_counts_before_its_descriptor_is_reused(tmp_path: Path) -> None:
+    (tmp_path / "trace").write_text(
+        "2 1.0 close(5 <unfinished ...>\n1 1.1 dup(4) = 5\n2 1.2 <... close resumed>) = 0\n"
+    )
+    assert [call.name for call in read_trace(tmp_path / "trace")] == ["close", "dup"]
