@@ -46,6 +46,7 @@ def test_room_is_asked_for_and_given_back(tmp_path: Path, monkeypatch: pytest.Mo
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="this Python was built without preadv2")
 def test_what_is_read_anew_comes_from_the_disk(tmp_path: Path) -> None:
     if file_system_of(tmp_path) not in {"ext4", "xfs", "btrfs"}:
         pytest.skip("whether a page is cached cannot be asked on this file system")

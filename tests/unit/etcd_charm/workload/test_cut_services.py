@@ -1,7 +1,6 @@
 """A hook ends between the files of a service and its word to systemd: the next one has that word."""
 
 import errno
-import os
 import shutil
 import tempfile
 from dataclasses import replace
@@ -164,14 +163,14 @@ def test_storage_that_takes_no_files_is_refused_before_the_member_stops(
     member, storage, monkeypatch
 ):
     workload, _, wanted = member
-    before, make_folder = workload.prepare(wanted, None).fingerprint, os.mkdir
+    before, make_folder = workload.prepare(wanted, None).fingerprint, Path.mkdir
 
-    def refuse(path, *rest):
-        if Path(path).parent == storage:
+    def refuse(path, *rest, **options):
+        if path.parent == storage:
             raise OSError(errno.EROFS, "Read-only file system")
-        make_folder(path, *rest)
+        make_folder(path, *rest, **options)
 
-    monkeypatch.setattr(os, "mkdir", refuse)
+    monkeypatch.setattr(Path, "mkdir", refuse)
     prepared = workload.prepare(wanted, storage)
     assert "Read-only" in str(prepared.storage_error)
     assert prepared.fingerprint == before
