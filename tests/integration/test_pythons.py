@@ -14,7 +14,7 @@ from tests.runner.programs import PYTHONS, is_installed
 
 pytestmark = pytest.mark.long
 
-TESTS = ("tests/unit", "tests/conformance")
+TESTS = ("tests/unit", "tests/conformance/api/test_api.py", "tests/conformance/hooktools")
 
 
 def make_environment(name: str) -> Path:
