@@ -28,7 +28,7 @@ REFUSE_COMPILED = f"""
 mkdir -p /etc/systemd/system/raftkvd.service.d
 cat >/etc/systemd/system/raftkvd.service.d/test.conf <<'END'
 [Service]
-ExecStartPost=+/bin/sh -c '! grep -q {LIBRARY} /proc/${{MAINPID}}/maps'
+ExecStartPost=+/bin/sh -c '! grep -q {LIBRARY} /proc/$MAINPID/maps'
 END
 systemctl daemon-reload
 """
