@@ -1,4 +1,4 @@
-"""``./run bench builds``: the compiled engine and other interpreters, beside etcd and the default build.
+"""``./run bench builds``: the compiled engine and other interpreters, beside etcd and the interpreted build.
 
 All serve etcd's Go client as the charm deploys them, in alternated rounds. Prints the tables of
 ``benchmarks/results/builds.md``.
@@ -24,7 +24,7 @@ from benchmarks.go_programs import build_program  # noqa: E402
 from benchmarks.side_by_side import DEPLOYED, Side, alternate, describe_run  # noqa: E402
 from tests.kit.bundles import COMPILED, unpack_engine  # noqa: E402
 
-HEAD = "| load | build | requests /s | **ratio to etcd** | CPU µs | CPU / default | p99 ms |"
+HEAD = "| load | build | requests /s | **ratio to etcd** | CPU µs | CPU / interpreted | p99 ms |"
 
 
 def make_environment(python: str, folder: Path) -> str:
@@ -42,7 +42,7 @@ def format_row(load: str, name: str, found: dict[str, Rounds]) -> str:
         statistics.median(one[key] for one in rounds) for key in ("rps", "cpu_us", "p99_us")
     )
     ratio = "" if name == "etcd" else f"**{format_ratio('rps', rounds, found['etcd'])}**"
-    cost = "" if name == "default" else format_ratio("cpu_us", rounds, found["default"])
+    cost = "" if name == "interpreted" else format_ratio("cpu_us", rounds, found["interpreted"])
     cells = DEPLOYED[load], name, f"{rate:,.0f}", ratio, f"{cpu_us:,.0f}", cost
     return f"| {' | '.join(cells)} | {p99_us / 1000:.1f} |"
 
@@ -82,7 +82,8 @@ def main() -> None:
     build_program("deployed_load")
     with tempfile.TemporaryDirectory(prefix="raftkv-bench-") as temporary:
         work = Path(temporary)
-        builds: dict[str, dict[str, str]] = {"etcd": {}, "default": {}}
+        builds: dict[str, dict[str, str]] = {"etcd": {}}
+        builds["interpreted"] = {"sources": str(ROOT / "src")}
         if given.compiled:
             builds["compiled"] = {"sources": str(unpack_engine(COMPILED, work / "compiled"))}
         for number, python in enumerate(given.python):

@@ -476,8 +476,9 @@ def describe_run() -> str:
     """When, what, and on which machine."""
     model = re.search(r"model name\s*:\s*(.*)", Path("/proc/cpuinfo").read_text())
     processor = model.group(1) if model else "unknown"
+    build = "compiled" if any(Path(SOURCES).glob("*.so")) else "interpreted"
     return (
-        f"{dt.datetime.now(dt.timezone.utc):%Y-%m-%d}, etcd {version_of(ENGINES['etcd'])}, raftkvd interpreted "
+        f"{dt.datetime.now(dt.timezone.utc):%Y-%m-%d}, etcd {version_of(ENGINES['etcd'])}, raftkvd {build} "
         f"on {platform.python_implementation()} {platform.python_version()} "
         f"({sys.base_prefix}), {os.cpu_count()} cores ({processor}) shared by all members and the "
         "load client, loopback, plain http but for deployed loads and those with TLS"
