@@ -233,10 +233,12 @@ class Container:
             raise MachineGone(f"machine {self.name} is down")
         environment = {**environment, **clocks.environment(self.live_root)}
         settings = [f"{name}={value}" for name, value in environment.items()]
+        # systemd would expand variables.
+        words = [word.replace("$", "$$") for word in (*settings, *command)]
         argv = [
             *self.enter_command(), "systemd-run", "--quiet", "--pipe", "--wait", "--collect",
             f"--unit={unit}", "-p", "KillMode=process", "-p", "SendSIGKILL=no",
-            f"--working-directory={folder}", "--", "/usr/bin/env", "-i", *settings, *command,
+            f"--working-directory={folder}", "--", "/usr/bin/env", "-i", *words,
         ]  # fmt: skip
         return subprocess.Popen(
             argv,

@@ -79,6 +79,10 @@ def test_exec_has_hook_tools(juju: jubilant.Juju) -> None:
         juju.exec("exit 7", unit="sprout/0")
 
 
+def test_exec_leaves_variables_to_the_shell(juju: jubilant.Juju) -> None:
+    assert juju.exec("x=1; echo ${x} '${x} $$'", unit="sprout/0").stdout == "1 ${x} $$\n"
+
+
 def test_exec_is_an_action_without_a_name_and_knows_the_proxies(juju: jubilant.Juju) -> None:
     juju.model_config({"http-proxy": "http://10.0.0.3:3128"})
     look = 'echo "$JUJU_ACTION_NAME $http_proxy $HTTP_PROXY $NO_PROXY"'
