@@ -2,7 +2,7 @@
 
 Writes: 256 puts at a time on one member of raftkvd, in turns without and with ``raftkvctl archive``;
 measured is processor time, which other programs change less than the rate. Restores: a snapshot of a million keys, alone and with a million
-changes after it. Writes ``benchmarks/results/archive.md``.
+changes after it. Writes ``build/bench/archive.md``.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks.keyed_load import drive, make_request  # noqa: E402
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import describe_run  # noqa: E402
 from etcdwire.changes.segments import SegmentBuilder, name_segment  # noqa: E402
 from etcdwire.hot import encode_key_value  # noqa: E402
@@ -149,8 +150,7 @@ def main() -> None:
         "|---|---|---|",
         *rows,
     ]
-    (ROOT / "benchmarks/results/archive.md").write_text("\n".join(lines) + "\n")
-    print("\n".join(lines))
+    write_report(REPORTS / "archive.md", "\n".join(lines) + "\n")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """``./run bench audit``: what the audit log costs a cluster that is at the limit of its processors.
 
 Two clusters of three members, one with the log, in alternated rounds. What counts is the ratio within
-each round. Writes ``benchmarks/results/audit.md``.
+each round. Writes ``build/bench/audit.md``.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import Side, alternate, describe_run  # noqa: E402
 
 LOADS = ("v3 put 8x8", "v3 put 16x16", "v3 txn 8x8")
@@ -84,8 +85,7 @@ def main() -> None:
             f"| {load} | {describe_change(rounds, 'rps')} | {describe_change(rounds, 'cpu_us')} |"
         )
     text = "\n".join(lines) + "\n"
-    (ROOT / "benchmarks/results/audit.md").write_text(text)
-    print(text)
+    write_report(REPORTS / "audit.md", text)
 
 
 if __name__ == "__main__":

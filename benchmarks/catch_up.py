@@ -2,7 +2,7 @@
 
 Three members; one is down while 1 GiB is written, and its log is trimmed away. Before it comes
 back, and while it catches up, eight clients put as fast as they are answered. Writes
-``benchmarks/results/catch-up.md``.
+``build/bench/catch-up.md``.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import FLAGS, describe_run  # noqa: E402
 from kvclient import Client, KvClientError  # noqa: E402
 from tests.kit.servers import Cluster, Process  # noqa: E402
@@ -82,10 +83,10 @@ def applied(member: Process) -> int:
 
 
 def main() -> None:
-    """Measure and write the page."""
+    """Measure and write the report."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--mib", type=int, default=1024)
-    parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/catch-up.md")
+    parser.add_argument("--out", type=Path, default=REPORTS / "catch-up.md")
     options = parser.parse_args()
     flags = [*FLAGS, "--snapshot-count=1000", "--quota-backend-bytes=8589934592"]
     with tempfile.TemporaryDirectory() as directory:
@@ -112,7 +113,8 @@ def main() -> None:
             load.stop()
             with Client([first.client_url]) as client:
                 terms = client.status().raft_term - term
-    options.out.write_text(
+    write_report(
+        options.out,
         f"# A member that lacks {options.mib} MiB catches up\n\n"
         f"Three members, {CLIENTS} clients that put 256 bytes as fast as they are answered "
         f"(`./run bench catch-up`). {describe_run()}.\n\n"
@@ -120,9 +122,8 @@ def main() -> None:
         f"| all three members | {normal:.0f} | {normal_longest * 1000:.0f} ms |\n"
         f"| while it catches up ({seconds:.0f} s) | {during:.0f} | {longest * 1000:.0f} ms |\n\n"
         f"Writes went on at {during / normal:.0%} of the normal rate; the leader changed {terms} "
-        "times.\n"
+        "times.\n",
     )
-    print(options.out.read_text())
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
 ``kube-apiserver`` and ``kube-controller-manager`` from PATH use three members as the charm deploys them.
 Clients create and patch ConfigMaps, and then delete their namespace. The API server limits the rate, so the
-members' processor time is what counts. Writes ``benchmarks/results/control-plane.md``.
+members' processor time is what counts. Writes ``build/bench/control-plane.md``.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import (  # noqa: E402
     ENGINES,
     USER,
@@ -199,11 +200,11 @@ def write_row(phase: str, etcd_ms: Sequence[float], ours_ms: Sequence[float]) ->
 
 
 def main() -> None:
-    """Measure and write the page."""
+    """Measure and write the report."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--objects", type=int, default=2000)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/control-plane.md")
+    parser.add_argument("--out", type=Path, default=REPORTS / "control-plane.md")
     options = parser.parse_args()
     for program in PROGRAMS:
         if shutil.which(program) is None:
@@ -217,16 +218,16 @@ def main() -> None:
             found[name].append(measure(ENGINES[name], options.objects))
     by_phase = (zip(*found[name], strict=True) for name in ("etcd", "raftkv"))
     rows = map(write_row, PHASES, *by_phase)
-    options.out.write_text(
+    write_report(
+        options.out,
         "# A Kubernetes control plane\n\n"
         f"Processor time of three members per object, for {options.objects:,} ConfigMaps and {CLIENTS} "
         f"clients (`./run bench control-plane`). {describe_deployment()}. "
         f"Medians of {options.rounds} alternated rounds. {describe_run()}.\n\n"
         "| phase | etcd | raftkvd | raftkvd / etcd | by round |\n|---|---|---|---|---|\n"
         + "\n".join(rows)
-        + "\n\n[Profiles](profiles.md#a-kubernetes-control-plane) shows where the time goes.\n"
+        + "\n",
     )
-    print(options.out.read_text())
 
 
 if __name__ == "__main__":

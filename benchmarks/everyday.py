@@ -1,7 +1,7 @@
 """``./run bench everyday``: lists, counts and other everyday work, through etcd's Go client.
 
 raftkvd and the newest etcd take turns, as in ``side_by_side``. Needs Go. Writes
-``benchmarks/results/everyday.md``.
+``build/bench/everyday.md``.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks.go_programs import build_program  # noqa: E402
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, Side, describe_run, wait_settled  # noqa: E402
 
 CLIENT = "everyday_load"
@@ -188,11 +189,8 @@ def main() -> None:
         *HEAD,
         *sorted(growth, key=lambda row: row.split("|")[1]),
     ]
-    lines += ["", "[Profiles](profiles.md) shows where the time goes."]
     if not a.no_table:
-        path = ROOT / "benchmarks" / "results" / "everyday.md"
-        path.write_text("\n".join(lines) + "\n")
-        print(f"wrote {path}")
+        write_report(REPORTS / "everyday.md", "\n".join(lines) + "\n")
 
 
 if __name__ == "__main__":

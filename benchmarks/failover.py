@@ -4,7 +4,7 @@ Three members of each engine with the settings that the charm renders (heartbeat
 1000 ms). The leader gets SIGKILL; from then on a new put starts every 20 ms at each survivor, and
 the first that is acknowledged ends the measurement. A new put each time, because one that was on
 its way to the dead leader may have to wait for its own timeout, in both engines. The two take
-turns, five kills at a time. Writes ``benchmarks/results/failover.md``.
+turns, five kills at a time. Writes ``build/bench/failover.md``.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, FLAGS, describe_run  # noqa: E402
 from tests.kit.servers import Cluster, Process  # noqa: E402
 
@@ -107,10 +108,10 @@ def run(kills: int) -> dict[str, list[float]]:
 
 
 def main() -> None:
-    """Measure and write the page."""
+    """Measure and write the report."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--kills", type=int, default=30)
-    parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/failover.md")
+    parser.add_argument("--out", type=Path, default=REPORTS / "failover.md")
     options = parser.parse_args()
     seconds = run(options.kills)
     medians = {engine: statistics.median(all_) for engine, all_ in seconds.items()}
@@ -119,15 +120,15 @@ def main() -> None:
         for engine, all_ in seconds.items()
     ]
     ratio = medians["raftkv"] / medians["etcd"]
-    options.out.write_text(
+    write_report(
+        options.out,
         "# From the kill of the leader to the next acknowledged write\n\n"
         f"Three members, {options.kills} kills of each engine, five at a time in turns "
         f"(`./run bench failover`). {describe_run()}.\n\n"
         "| engine | median | minimum | maximum |\n|---|---|---|---|\n"
         + "\n".join(rows)
-        + f"\n\nMedian of raftkv / median of etcd: {ratio:.2f}.\n"
+        + f"\n\nMedian of raftkv / median of etcd: {ratio:.2f}.\n",
     )
-    print(options.out.read_text())
 
 
 if __name__ == "__main__":

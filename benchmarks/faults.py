@@ -1,7 +1,7 @@
 """``./run bench faults``: a steady client's latency beside one fault or one heavy operation.
 
 raftkvd and the newest etcd take turns, each round on three new members with TLS and users as deployed.
-Needs Go. Writes ``benchmarks/results/faults.md``.
+Needs Go. Writes ``build/bench/faults.md``.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 from benchmarks import deployed  # noqa: E402
 from benchmarks.causes import CauseMeter, Causes  # noqa: E402
 from benchmarks.everyday import describe_load  # noqa: E402
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, FLAGS, describe_run  # noqa: E402
 from etcdwire import messages as m  # noqa: E402
 from kvclient import Client, ClientTLS  # noqa: E402
@@ -244,9 +245,8 @@ def main() -> None:
         f"an upper bound of its slowest log sync, and the use of all cores. {describe_load()}"
     )
     if not a.no_table:
-        path = ROOT / "benchmarks/results/faults.md"
-        path.write_text("\n".join(["# Latency under one fault", "", method, "", *rows, ""]))
-        print(f"wrote {path}")
+        lines = ["# Latency under one fault", "", method, "", *rows, ""]
+        write_report(REPORTS / "faults.md", "\n".join(lines))
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ One member of each engine, values of 400 bytes, keys written in random order. At
 stopped and started: measured are the time until the first answer, the memory of the process itself
 (``RssAnon``: pages of files are the kernel's to take back) and random puts and gets over all keys.
 At the last size, beside clients that write, a member joins and a million keys are deleted at once.
-Writes the tables of ``benchmarks/results/large.md``; the sections behind them stay.
+Writes ``build/bench/large.md``.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks.catch_up import CLIENTS, Load, applied  # noqa: E402
 from benchmarks.keyed_load import drive, make_request  # noqa: E402
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.restart import start  # noqa: E402
 from benchmarks.side_by_side import ENGINES, FLAGS, describe_run  # noqa: E402
 from etcdwire import messages as m  # noqa: E402
@@ -198,23 +199,22 @@ def note(table: list[str], cells: str) -> None:
 
 
 def main() -> None:
-    """Measure and write the page."""
+    """Measure and write the report."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--millions", default="0.1,1,5,25", help="sizes, ascending")
     parser.add_argument("--engines", default="raftkv,etcd")
     parser.add_argument(
         "--directory", type=Path, help="with room for 2 GB for each million (default: TMPDIR)"
     )
-    parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/large.md")
+    parser.add_argument("--out", type=Path, default=REPORTS / "large.md")
     options = parser.parse_args()
     sizes = [round(float(text) * 1e6) for text in options.millions.split(",")]
     rows = Rows([], [])
     for engine in options.engines.split(","):
         with tempfile.TemporaryDirectory(dir=options.directory) as directory:
             measure(engine, sizes, Path(directory), rows)
-    former = options.out.read_text() if options.out.exists() else ""
-    sections = "".join(former.partition("\n## ")[1:])
-    options.out.write_text(
+    write_report(
+        options.out,
         "# Stores that grow to millions of keys\n\n"
         f"Values of {len(VALUE)} bytes, random keys, one member "
         f"(`./run bench large --millions {options.millions}`). Memory is the "
@@ -226,9 +226,8 @@ def main() -> None:
         f"With {sizes[-1] / 1e6:g} million keys, beside {CLIENTS} clients that put as fast as they are "
         "answered; all members are on one disk:\n\n"
         "| engine | event | takes | puts per s | longest put |\n"
-        f"|{'---|' * 5}\n{''.join(rows.events)}{sections}"
+        f"|{'---|' * 5}\n{''.join(rows.events)}",
     )
-    print(options.out.read_text())
 
 
 if __name__ == "__main__":

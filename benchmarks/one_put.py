@@ -3,7 +3,7 @@
 Three members of each engine, and a third side that shows what is left to gain: three processes that do
 only what any replicated log has to do. The first sends the request to the other two, all of them append it
 to a file and sync, and the first answers once one of the others has. Rounds alternate. Writes
-``benchmarks/results/one-put.md``.
+``build/bench/one-put.md``.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, KEY, VALUE, Side, describe_run, used_s  # noqa: E402
 from kvclient import Client  # noqa: E402
 
@@ -133,8 +134,7 @@ def main() -> None:
         follower = statistics.median(statistics.mean(used[1:]) for _, used in results)
         lines.append(f"| {name} | {took:.0f} us | {leader:.0f} us | {follower:.0f} us |")
     text = "\n".join(lines) + "\n"
-    (ROOT / "benchmarks/results/one-put.md").write_text(text)
-    print(text)
+    write_report(REPORTS / "one-put.md", text)
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
 Relays between the members hold everything back for as long as it would be on its way: 30, 60 and
 90 ms for a round trip between two regions. Both engines have the charm's default timeouts, which fit
-up to such distances. Writes ``benchmarks/results/regions.md``.
+up to such distances. Writes ``build/bench/regions.md``.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Final
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, FLAGS, describe_run  # noqa: E402
 from kvclient import Client, Unavailable  # noqa: E402
 from tests.kit.relayed_cluster import RelayedCluster  # noqa: E402
@@ -93,10 +94,10 @@ def measure(engine: str, directory: Path, count: int) -> list[float]:
 
 
 def main() -> None:
-    """Measure and write the page."""
+    """Measure and write the report."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--writes", type=int, default=50)
-    parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/regions.md")
+    parser.add_argument("--out", type=Path, default=REPORTS / "regions.md")
     options = parser.parse_args()
     columns = {}
     with tempfile.TemporaryDirectory() as directory:
@@ -109,13 +110,13 @@ def main() -> None:
         f"| {name} | {columns['etcd'][row]:.0f} ms | {columns['raftkv'][row]:.0f} ms |"
         for row, name in enumerate(FIGURES)
     ]
-    options.out.write_text(
+    write_report(
+        options.out,
         "# Five members in three regions\n\n"
         "Two members in region A, two in B, one in C. Round trips: 30 ms from A to B, 60 from B to C, 90 from A "
         f"to C. Medians, one client (`./run bench regions`). {describe_run()}.\n\n"
-        "| | etcd | raftkv |\n|---|---|---|\n" + "\n".join(rows) + "\n"
+        "| | etcd | raftkv |\n|---|---|---|\n" + "\n".join(rows) + "\n",
     )
-    print(options.out.read_text())
 
 
 if __name__ == "__main__":

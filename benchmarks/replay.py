@@ -1,6 +1,6 @@
 """``./run bench replay``: time, disk and memory of a restore as the archived changes grow.
 
-Writes ``benchmarks/results/replay.md``.
+Writes ``build/bench/replay.md``.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from etcdwire.changes.rows import Row  # noqa: E402
 from etcdwire.changes.segments import SegmentBuilder, make_link, name_segment  # noqa: E402
 from etcdwire.hot import encode_key_value  # noqa: E402
@@ -103,8 +104,7 @@ def main() -> None:
             for factor in FACTORS:
                 figures = measure(Path(name), f"--to-revision={(factor + 1) * keys + 1}", *flags)
                 lines.append(f"| {factor} | {history} | {figures} |")
-    (ROOT / "benchmarks/results/replay.md").write_text("\n".join(lines) + "\n")
-    print("\n".join(lines))
+    write_report(REPORTS / "replay.md", "\n".join(lines) + "\n")
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 One member of each engine, 1,000,000 keys with values of 256 bytes, written in transactions of 128.
 The member is stopped, and started several times, in turns with the other engine; measured is the
 time from starting the process to the first answer to a linearizable read, and the memory of its own
-(PSS) then. Writes ``benchmarks/results/restart.md``.
+(PSS) then. Writes ``build/bench/restart.md``.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, FLAGS, VALUE, describe_run  # noqa: E402
 from etcdwire import messages as m  # noqa: E402
 from kvclient import Client, KvClientError  # noqa: E402
@@ -66,11 +67,11 @@ def memory_of(member: Process) -> float:
 
 
 def main() -> None:
-    """Measure and write the page."""
+    """Measure and write the report."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/restart.md")
+    parser.add_argument("--out", type=Path, default=REPORTS / "restart.md")
     options = parser.parse_args()
     found: dict[str, list[tuple[float, float]]] = {"raftkv": [], "etcd": []}
     with tempfile.TemporaryDirectory() as directory:
@@ -91,16 +92,16 @@ def main() -> None:
                 member.stop()
     medians = {engine: statistics.median(s for s, _ in rows) for engine, rows in found.items()}
     memory = {engine: statistics.median(mib for _, mib in rows) for engine, rows in found.items()}
-    options.out.write_text(
+    write_report(
+        options.out,
         f"# Restart with {options.keys:,} keys\n\n"
         f"Values of {len(VALUE)} bytes, one member, medians of {options.rounds} starts of each "
         f"engine in turns (`./run bench restart`). {describe_run()}.\n\n"
         "| engine | until it serves | memory then (PSS) |\n|---|---|---|\n"
         + "".join(f"| {e} | {medians[e]:.2f} s | {memory[e]:.0f} MiB |\n" for e in found)
         + f"\nraftkv / etcd: {medians['raftkv'] / medians['etcd']:.2f} in time, "
-        f"{memory['raftkv'] / memory['etcd']:.2f} in memory.\n"
+        f"{memory['raftkv'] / memory['etcd']:.2f} in memory.\n",
     )
-    print(options.out.read_text())
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ That is the newest etcd where Go builds it, else Debian's; version 2 has Debian'
 Both run with the settings that the charm renders (heartbeat 100 ms, election 1000 ms, the same
 quota and snapshot count, every write synced to disk). Only the cluster being measured is running:
 the other is stopped with SIGSTOP, because idle members cost some percent of a core. Every load is
-bounded in count or time and stays on loopback. Writes ``benchmarks/results/side-by-side.md``.
+bounded in count or time and stays on loopback. Writes ``build/bench/side-by-side.md``.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 from benchmarks import deployed  # noqa: E402
 from benchmarks.go_programs import build_program  # noqa: E402
 from benchmarks.keyed_load import make_request  # noqa: E402 - after the path
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from etcdwire import messages as m  # noqa: E402
 from etcdwire import messages_auth as ma  # noqa: E402
 from etcdwire.http import grpc  # noqa: E402
@@ -479,8 +480,8 @@ def describe_run() -> str:
     build = "compiled" if any(Path(SOURCES).glob("*.so")) else "interpreted"
     return (
         f"{dt.datetime.now(dt.timezone.utc):%Y-%m-%d}, etcd {version_of(ENGINES['etcd'])}, raftkvd {build} "
-        f"on {platform.python_implementation()} {platform.python_version()} "
-        f"({sys.base_prefix}), {os.cpu_count()} cores ({processor}) shared by all members and the "
+        f"on {platform.python_implementation()} {platform.python_version()}, "
+        f"{os.cpu_count()} cores ({processor}) shared by all members and the "
         "load client, loopback, plain http but for deployed loads and those with TLS"
     )
 
@@ -576,7 +577,7 @@ def conclude(rows: list[dict[str, Any]]) -> list[str]:
     return lines
 
 
-def write_table(rows: list[dict[str, Any]], rounds: int) -> Path:
+def write_table(rows: list[dict[str, Any]], rounds: int) -> None:
     where = (
         f"{describe_run()}, values of 256 bytes. Medians of alternated rounds: {rounds}, and with one client "
         f"{ONE_CLIENT_ROUNDS * rounds} short ones."
@@ -595,9 +596,7 @@ def write_table(rows: list[dict[str, Any]], rounds: int) -> Path:
     ]
     lines += [f"| {' | '.join(cells)} |" for cells in table]
     lines += ["", *conclude(others)]
-    path = ROOT / "benchmarks" / "results" / "side-by-side.md"
-    path.write_text("\n".join(lines) + "\n")
-    return path
+    write_report(REPORTS / "side-by-side.md", "\n".join(lines) + "\n")
 
 
 def main() -> None:
@@ -615,7 +614,7 @@ def main() -> None:
         usual = ALONE if size == 1 else LOADS
         rows += compare(size, a.loads.split(",") if a.loads else list(usual), a.rounds)
     if not a.no_table:
-        print(f"wrote {write_table(rows, a.rounds)}")
+        write_table(rows, a.rounds)
 
 
 if __name__ == "__main__":

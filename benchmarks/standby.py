@@ -3,7 +3,7 @@
 Measures processor time of each member per put, not puts per second: on a machine where primary, standby
 and clients share the processors, a standby would otherwise be charged with its own work. Each figure is
 the median of several rounds, in turns with the standby stopped and with it running. Writes
-``benchmarks/results/standby.md``.
+``build/bench/standby.md``.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.reports import REPORTS, write_report  # noqa: E402
 from benchmarks.side_by_side import FLAGS, describe_run  # noqa: E402
 from kvclient import AsyncClient, Client  # noqa: E402
 from tests.kit.servers import Cluster, Process  # noqa: E402
@@ -98,18 +99,19 @@ def compare(directory: Path, size: int, count: int, rounds: int) -> str:
 
 
 def main() -> None:
-    """Measure and write the page."""
+    """Measure and write the report."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--puts", type=int, default=16000)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/standby.md")
+    parser.add_argument("--out", type=Path, default=REPORTS / "standby.md")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as place:
         rows = [
             compare(Path(place) / str(size), size, options.puts, options.rounds) for size in (3, 1)
         ]
     load = os.getloadavg()[0]
-    options.out.write_text(
+    write_report(
+        options.out,
         "# What a standby costs its primary\n\n"
         f"Processor time per put of 256 bytes, {CLIENTS} at a time; medians of {options.rounds} "
         f"rounds, in turns with the standby stopped and running (`./run bench standby`). {describe_run()}. The load average was {load:.0f}: above 2, "
@@ -117,9 +119,8 @@ def main() -> None:
         "| members of the primary | its leader alone | its leader, followed | the standby |\n"
         "|---|---|---|---|\n" + "".join(rows) + "\n"
         "A standby keeps up with a primary whose leader needs as long as it does, or longer. It reads "
-        "from a member that does not lead, if there is one.\n"
+        "from a member that does not lead, if there is one.\n",
     )
-    print(options.out.read_text())
 
 
 if __name__ == "__main__":
