@@ -85,7 +85,7 @@ GATE = {
     "engine": Selection(("engine", "faults", "disks", "conformance"), _BOTH),
     "backups": Selection(("backups", "standbys"), _BOTH),
     "speed": Selection(("speed",), _BOTH, workers=1),
-    "clients": Selection(("clients", "kubernetes", "unit")),
+    "clients": Selection(("clients", "kubernetes", "unit"), workers=4),
     "compiled": Selection(("compiled",), workers=1),
     "compatibility": Selection(("compatibility", "compatibility-charm"), build="interpreted"),
     "localjuju": Selection(("localjuju",), build="interpreted"),
