@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks.go_programs import build_program  # noqa: E402
-from benchmarks.reports import REPORTS, write_report  # noqa: E402
+from benchmarks.reports import REPORTS, save_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, Side, describe_run, wait_settled  # noqa: E402
 
 CLIENT = "everyday_load"
@@ -190,7 +190,7 @@ def main() -> None:
         *sorted(growth, key=lambda row: row.split("|")[1]),
     ]
     if not a.no_table:
-        write_report(REPORTS / "everyday.md", "\n".join(lines) + "\n")
+        save_report(REPORTS / "everyday.md", "\n".join(lines) + "\n")
 
 
 if __name__ == "__main__":

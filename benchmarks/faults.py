@@ -27,7 +27,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 from benchmarks import deployed  # noqa: E402
 from benchmarks.causes import CauseMeter, Causes  # noqa: E402
 from benchmarks.everyday import describe_load  # noqa: E402
-from benchmarks.reports import REPORTS, write_report  # noqa: E402
+from benchmarks.reports import REPORTS, save_report  # noqa: E402
 from benchmarks.side_by_side import ENGINES, FLAGS, describe_run  # noqa: E402
 from etcdwire import messages as m  # noqa: E402
 from kvclient import Client, ClientTLS  # noqa: E402
@@ -246,7 +246,7 @@ def main() -> None:
     )
     if not a.no_table:
         lines = ["# Latency under one fault", "", method, "", *rows, ""]
-        write_report(REPORTS / "faults.md", "\n".join(lines))
+        save_report(REPORTS / "faults.md", "\n".join(lines))
 
 
 if __name__ == "__main__":

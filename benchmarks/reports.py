@@ -4,12 +4,19 @@ from __future__ import annotations
 
 from pathlib import Path
 
-REPORTS = Path(__file__).resolve().parent.parent / "build/bench"
+from tests.kit.releases import ROOT
+
+REPORTS = ROOT / "build/bench"
 
 
-def write_report(path: Path, text: str) -> None:
-    """Print a report, and keep it in a file."""
-    print(text)
+def save_report(path: Path, text: str) -> None:
+    """Keep a report in a file."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
     print(f"wrote {path}")
+
+
+def write_report(path: Path, text: str) -> None:
+    """Print and save the report of a benchmark that has not printed its rows on the way."""
+    print(text)
+    save_report(path, text)

@@ -33,7 +33,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 from benchmarks import deployed  # noqa: E402
 from benchmarks.go_programs import build_program  # noqa: E402
 from benchmarks.keyed_load import make_request  # noqa: E402 - after the path
-from benchmarks.reports import REPORTS, write_report  # noqa: E402
+from benchmarks.reports import REPORTS, save_report  # noqa: E402
 from etcdwire import messages as m  # noqa: E402
 from etcdwire import messages_auth as ma  # noqa: E402
 from etcdwire.http import grpc  # noqa: E402
@@ -596,7 +596,7 @@ def write_table(rows: list[dict[str, Any]], rounds: int) -> None:
     ]
     lines += [f"| {' | '.join(cells)} |" for cells in table]
     lines += ["", *conclude(others)]
-    write_report(REPORTS / "side-by-side.md", "\n".join(lines) + "\n")
+    save_report(REPORTS / "side-by-side.md", "\n".join(lines) + "\n")
 
 
 def main() -> None:
