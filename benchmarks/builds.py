@@ -1,7 +1,7 @@
 """``./run bench builds``: the compiled engine and other interpreters, beside etcd and the interpreted build.
 
-All serve etcd's Go client as the charm deploys them, in alternated rounds. Prints the first table of
-``benchmarks/results/throughput.md``.
+All serve etcd's Go client as the charm deploys them, in alternated rounds. Prints the figures
+for the first two tables of ``benchmarks/results/throughput.md``.
 """
 
 from __future__ import annotations

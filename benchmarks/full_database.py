@@ -1,6 +1,6 @@
 """``./run bench operations -k full_database``: what the charm's operations cost with a full database.
 
-pytest runs this file and prints rows of ``benchmarks/results/operations.md``. It fails for a wrong result,
+pytest runs this file and prints a row for each operation and size. It fails for a wrong result,
 a lost write, a time limit that was hit, and a cost that grows faster than the data.
 ``MEASURE_RESTORE_MIB=1024`` chooses another size, and ``MEASURE_RESTORE_MIB=100,1024`` two to compare.
 """

@@ -1,6 +1,6 @@
 """``./run bench operations``: how long writes pause during each operation of the charm.
 
-pytest runs this file and prints the rows of ``benchmarks/results/operations.md``. It fails only for a lost write
+pytest runs this file and prints a row for each operation. It fails only for a lost write
 or a hook error. The database is nearly empty here; ``full_database.py`` fills it.
 """
 
