@@ -247,7 +247,7 @@ def report() -> None:
   export PATH={shlex.quote(str(BIN))}:$PATH
 {exports}
 
-Then, for instance:
+These credentials can only read and write keys. Then, for instance:
 
   raftkvctl get {V3_KEY}             read a key
   juju status --watch 2s                      see the model change
