@@ -83,7 +83,7 @@ GATE = {
     "simulations": Selection(_SIMULATIONS, _BOTH, 2, "interpreted"),
     "pythons": Selection(("pythons",), workers=1, build="interpreted"),
     "engine": Selection(("engine", "faults", "disks", "conformance"), _BOTH),
-    "backups": Selection(("backups", "standbys"), _BOTH),
+    "backups": Selection(("backups", "standbys"), _BOTH, workers=4),
     "speed": Selection(("speed",), _BOTH, workers=1),
     "clients": Selection(("clients", "kubernetes", "unit"), workers=4),
     "compiled": Selection(("compiled",), workers=1),
