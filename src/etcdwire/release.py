@@ -2,7 +2,7 @@
 
 from typing import Final
 
-VERSION: Final = "0.5.0"
+VERSION: Final = "0.6.0"
 COMMIT: Final = ""
 """Filled in by `tools/pack.py`; empty in a checkout."""
 FULL_VERSION: Final = f"{VERSION}+{COMMIT}" if COMMIT else VERSION

@@ -5,9 +5,18 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-RELEASES = ("2601019b", "c1ab5204", "47ef7f05", "a9408a65", "6cec0a17", "50802e05", "bbfb904e")
+RELEASES = (
+    "2601019b",
+    "c1ab5204",
+    "47ef7f05",
+    "a9408a65",
+    "6cec0a17",
+    "50802e05",
+    "bbfb904e",
+    "d66394c6",
+)
 LAST_RELEASE = RELEASES[-1]
-LAST_VERSION = "0.4.0"
+LAST_VERSION = "0.5.0"
 
 
 def unpack_release(commit: str, folder: Path, *paths: str) -> bool:
