@@ -33,6 +33,7 @@ from etcdwire import messages as m  # noqa: E402
 from kvclient import Client, ClientTLS  # noqa: E402
 from tests.kit.authority import Authority  # noqa: E402
 from tests.kit.servers import Cluster  # noqa: E402
+from tests.kit.slow_syncs import Disk  # noqa: E402
 from tests.kit.waiting import wait_for  # noqa: E402
 
 LEADER, FOLLOWER = 0, 2
@@ -54,9 +55,11 @@ class Round(NamedTuple):
     credentials: tuple[Path, ...]
     keys: int
     seconds: float
+    disk: Disk | None
 
     def slow_disk(self, delay_s: float, period_s: float = 0) -> Action:
-        return partial((self.cluster.directory / "delay").write_text, f"{delay_s} {period_s}")
+        assert self.disk is not None
+        return partial(self.disk.slow_down, delay_s, period_s)
 
     def restart(self) -> Action:
         follower = self.cluster.members[FOLLOWER]
@@ -157,9 +160,7 @@ def deploying(
         engine, folder, 3, flags, certificate=authority.issue("server")
     )
     cluster.make_members(["m0", "m1", "m2"])
-    if fault.slow_member is not None:
-        wrapper = sys.executable, ROOT / "benchmarks/slow_syncs.py", folder / "delay"
-        cluster.members[fault.slow_member].arguments[:0] = map(str, wrapper)
+    disk = None if fault.slow_member is None else Disk(cluster.members[fault.slow_member])
     leader = cluster.members[LEADER]
     tls = ClientTLS(*map(str, (authority.path, *authority.issue("root"))))
     try:
@@ -172,7 +173,7 @@ def deploying(
             root.role_add("root")
             root.user_grant_role("root", "root")
             root.auth_enable()
-            yield Round(cluster, root, credentials, keys, seconds)
+            yield Round(cluster, root, credentials, keys, seconds, disk)
     finally:
         cluster.kill()
 

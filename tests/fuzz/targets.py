@@ -224,6 +224,7 @@ class _Wire:
     """What a codec needs of its connection."""
 
     common_name = remote = ""
+    is_abandoned = False
 
     def touch(self) -> None:
         """There is output."""

@@ -23,6 +23,10 @@ KINDS = {
     "put": (b"KV/Put", [m.PutRequest(b"flood/%04d" % n, bytes(100)) for n in range(1000)]),
     "range": (b"KV/Range", [m.RangeRequest(b"row/", b"row/%04d" % (ROWS - n)) for n in range(99)]),
     "all": (b"KV/Range", [m.RangeRequest(b"\0", b"\0")]),
+    "sorted": (
+        b"KV/Range",
+        [m.RangeRequest(b"row/", b"row0", 10, 0, m.SortOrder.DESCEND, m.SortTarget.MOD)],
+    ),
     "lease": (b"Lease/LeaseGrant", [m.LeaseGrantRequest(60)]),
 }
 

@@ -268,6 +268,8 @@ class OneMember:
     def state(self) -> StandbyState:
         return self.machine.state.standby
 
+    is_unsound = False
+
     def probe_full_disk(self) -> bool:
         return self.is_disk_full
 

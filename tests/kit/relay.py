@@ -16,6 +16,20 @@ from pathlib import Path
 
 HELLO = b"RKVPEER1\n"
 CHUNK_BYTES = 64 << 10
+THIN_CHUNK_BYTES = 4 << 10
+
+
+@dataclass
+class Bottleneck:
+    """A rate that some directions share."""
+
+    bytes_per_s: int
+    free_at_s: float = 0.0
+
+    def reserve(self, size_bytes: int, now_s: float) -> float:
+        """Return how long these bytes wait."""
+        self.free_at_s = max(self.free_at_s, now_s) + size_bytes / self.bytes_per_s
+        return self.free_at_s - now_s
 
 
 @dataclass
@@ -26,6 +40,8 @@ class Conditions:
     """Directions (from, to) in which nothing passes."""
     bytes_per_s: int = 0
     """All connections share this rate; 0 for no limit."""
+    bottlenecks: dict[tuple[str, str], Bottleneck] = field(default_factory=dict)
+    """The limits of single directions (from, to)."""
     delay_s: float = 0.0
     """Each piece of bytes waits so long."""
     distances_s: dict[tuple[str, str], float] = field(default_factory=dict)
@@ -37,6 +53,8 @@ class Relays:
 
     def __init__(self) -> None:
         self.conditions = Conditions()
+        self.buffer_bytes = 0
+        """If set before ``add``, relays hold about so much. The rest waits at its sender, as on a link."""
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
@@ -46,13 +64,13 @@ class Relays:
         self._names: dict[str, str] = {}
         """Member id in hex to name, as it is learnt."""
         self._processes: dict[int, str] = {}
-        self._free_at_s = 0.0
+        self._shared = Bottleneck(0)
 
     def add(self, name: str, port: int, target_port: int) -> None:
         """Relay one member's peer port."""
 
         listening = socket.create_server(("127.0.0.1", port))
-        listening.setblocking(False)
+        self._prepare(listening)
 
         def accept() -> None:
             # Not asyncio's server: what it accepts while it closes is never closed.
@@ -67,20 +85,25 @@ class Relays:
 
         asyncio.run_coroutine_threadsafe(serve(), self._loop).result(10)
 
+    def _prepare(self, raw: socket.socket) -> None:
+        raw.setblocking(False)
+        if self.buffer_bytes:
+            raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, self.buffer_bytes)
+
     def learn(self, member_id: int, name: str) -> None:
         """Directions are named by members' names; connections name ids."""
         self._names[f"{member_id:x}"] = name
 
     def learn_process(self, pid: int, name: str) -> None:
         """Whose connections these are."""
-        self._processes[pid] = name
+        self._processes = {p: n for p, n in self._processes.items() if n != name} | {pid: name}
 
     def _caller_at(self, port: int) -> str:
         """The member that holds the connection from this local port; empty when nobody does."""
         rows = [row.split() for row in Path("/proc/net/tcp").read_text().splitlines()[1:]]
         inodes = {row[9] for row in rows if int(row[1].rpartition(":")[2], 16) == port}
         for pid, name in self._processes.items():
-            for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            for descriptor in Path(f"/proc/{pid}/fd").glob("*"):  # none once it has ended
                 try:
                     target = str(descriptor.readlink())
                 except OSError:
@@ -110,8 +133,9 @@ class Relays:
 
     async def _pass(self, to: str, port: int, accepted: socket.socket) -> None:
         ends: list[asyncio.StreamWriter] = []
+        limit = self.buffer_bytes or CHUNK_BYTES
         try:
-            reader, writer = await asyncio.open_connection(sock=accepted)
+            reader, writer = await asyncio.open_connection(sock=accepted, limit=limit)
             ends.append(writer)
             first = await reader.readexactly(len(HELLO))
             line = await reader.readline() if first == HELLO else b""
@@ -119,7 +143,7 @@ class Relays:
                 sender = json.loads(line)["from"]
             else:
                 sender = self._caller_at(writer.get_extra_info("peername")[1])
-            there, back = await asyncio.open_connection("127.0.0.1", port)
+            there, back = await asyncio.open_connection(sock=await self._dial(port), limit=limit)
             ends.append(back)
             await self._hold(sender, to)
             back.write(first + line)
@@ -135,16 +159,25 @@ class Relays:
             for end in ends:
                 end.close()
 
+    async def _dial(self, port: int) -> socket.socket:
+        raw = socket.socket()
+        try:
+            self._prepare(raw)
+            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            await self._loop.sock_connect(raw, ("127.0.0.1", port))
+        except BaseException:
+            raw.close()
+            raise
+        return raw
+
     async def _pump(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, sender: str, to: str
     ) -> None:
-        while data := await reader.read(CHUNK_BYTES):
-            if self.conditions.bytes_per_s:
-                now_s = self._loop.time()
-                self._free_at_s = (
-                    max(self._free_at_s, now_s) + len(data) / self.conditions.bytes_per_s
-                )
-                await asyncio.sleep(self._free_at_s - now_s)
+        while data := await reader.read(self._choose_chunk_bytes(sender, to)):
+            self._shared.bytes_per_s = self.conditions.bytes_per_s
+            limit = self.conditions.bottlenecks.get(self._name(sender, to), self._shared)
+            if limit.bytes_per_s:
+                await asyncio.sleep(limit.reserve(len(data), self._loop.time()))
             if self.conditions.delay_s:
                 await asyncio.sleep(self.conditions.delay_s)
             await self._hold(sender, to)
@@ -156,9 +189,15 @@ class Relays:
                 await writer.drain()
         self._loop.call_later(self._distance_s(sender, to), writer.close)
 
+    def _name(self, sender: str, to: str) -> tuple[str, str]:
+        return self._names.get(sender, sender), self._names.get(to, to)
+
+    def _choose_chunk_bytes(self, sender: str, to: str) -> int:
+        is_thin = self._name(sender, to) in self.conditions.bottlenecks
+        return THIN_CHUNK_BYTES if is_thin else CHUNK_BYTES
+
     def _distance_s(self, sender: str, to: str) -> float:
-        way = self._names.get(sender, sender), self._names.get(to, to)
-        return self.conditions.distances_s.get(way, 0.0)
+        return self.conditions.distances_s.get(self._name(sender, to), 0.0)
 
     async def _hold(self, sender: str, to: str) -> None:
         """Nothing passes a cut; TCP delivers it late, as after a pause of the network."""
@@ -166,4 +205,4 @@ class Relays:
             await asyncio.sleep(0.01)
 
     def _is_cut(self, sender: str, to: str) -> bool:
-        return (self._names.get(sender, sender), self._names.get(to, to)) in self.conditions.cut
+        return self._name(sender, to) in self.conditions.cut

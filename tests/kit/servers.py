@@ -139,6 +139,13 @@ class Process:
                 children += map(int, task.read_text().split())
         return [one for one in children if _is_worker(one)]
 
+    def signal_all(self, number: int) -> None:
+        """Signal it and its workers. With SIGSTOP, that is like a machine that stands still."""
+        assert self.process is not None
+        for pid in (self.process.pid, *self.workers()):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+
     def kill(self) -> None:
         if self.process is not None:
             workers = self.workers()
@@ -314,6 +321,12 @@ class Cluster:
                 wait_for(partial(is_healthy, member.http_url), START_TIMEOUT_S, member.name)
             except TimeoutError as error:
                 raise TimeoutError(f"{error}: {member.log.read_text()[-2000:]}") from None
+
+
+def is_listening(url: str) -> bool:
+    host, port = url.rpartition("//")[2].split(":")
+    with socket.socket() as probe:
+        return probe.connect_ex((host, int(port))) == 0
 
 
 def is_healthy(url: str) -> bool:

@@ -92,6 +92,10 @@ class SnapshotSource(Protocol):
 class Backend(Protocol):
     """The store's files (``server.disks.member_store.MemberStore``)."""
 
+    @property
+    def is_unsound(self) -> bool:
+        """Whether an entry has waited too long for this member's disk (ADR 10)."""
+
     def size_bytes(self) -> int: ...
 
     def used_bytes(self) -> int:

@@ -127,7 +127,7 @@ def build_api(
         v2,
         Gateway(dispatcher, scheduler, limits, local.store_host),
         Dashboard(consensus, state, local, metrics, backend, peers, authorizer, scheduler, samples, settings),
-        HealthChecks(consensus, store, alarms, admission, standby, metrics),
+        HealthChecks(consensus, store, alarms, backend, admission, standby, metrics),
         MetricSources(metrics, consensus, state, local, machine.unflushed, backend, quota, standby, peers, watch, limits),
         settings, consensus.cluster_id,
     )

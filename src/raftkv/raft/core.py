@@ -67,7 +67,7 @@ _FROM_LEADER = frozenset({Append, Commit, Heartbeat, Snapshot})
 class RaftCore:
     """One member's part in the algorithm."""
 
-    __slots__ = ("_is_left_alone", "_reset_to", "_written", "role", "state")
+    __slots__ = ("_answered_tick", "_is_left_alone", "_reset_to", "_written", "role", "state")
 
     def __init__(
         self,
@@ -88,6 +88,7 @@ class RaftCore:
         self.role: Follower | Candidate | Leader = Follower(state)
         self._written = hard_state
         self._reset_to: tuple[Index, Term] | None = None
+        self._answered_tick = 0
         self._is_left_alone = False
         """Whether the last other voter was removed since the last write."""
         state.restart_timeout()
@@ -96,6 +97,7 @@ class RaftCore:
 
     def tick(self) -> None:
         """One tick of the logical clock."""
+        self.state.outputs.tick += 1
         if self.state.congested_ticks:
             self.state.congested_ticks -= 1
         wanted = self.role.tick()
@@ -156,10 +158,12 @@ class RaftCore:
             if sender in role.progress:
                 role.progress[sender].is_active = True
                 state.note_congestion()
-        elif sender == state.leader_id and state.election_elapsed:
-            state.election_elapsed = 0
+        elif sender == state.leader_id:
             state.note_congestion()
-            state.outputs.send(sender, AppendReply(Term(state.term), Index(0)))
+            if self._answered_tick < state.outputs.tick:
+                self._answered_tick = state.outputs.tick
+                state.outputs.send(sender, AppendReply(Term(state.term), Index(0)))
+            state.election_elapsed = 0
 
     def signal_life(self) -> None:
         """Tell the leader or the followers that this member lives, although it takes no input."""

@@ -39,15 +39,15 @@ class LogWrite:
 class PendingWrite:
     """A write that is not known to be on disk, and the promises that wait for it."""
 
-    __slots__ = ("last_index", "messages", "sequence", "ticks")
+    __slots__ = ("began_tick", "last_index", "messages", "sequence")
 
     def __init__(
-        self, sequence: int, last_index: int, messages: list[tuple[MemberId, Message]]
+        self, sequence: int, last_index: int, messages: list[tuple[MemberId, Message]], tick: int
     ) -> None:
         self.sequence = sequence
         self.last_index = last_index
         self.messages = messages
-        self.ticks = 0
+        self.began_tick = tick
 
 
 class Outputs:
@@ -63,6 +63,7 @@ class Outputs:
         "reads",
         "sequence",
         "snapshots",
+        "tick",
     )
 
     def __init__(self) -> None:
@@ -80,6 +81,12 @@ class Outputs:
         """The leader has shown that this member lacks what it had acknowledged, at this index."""
         self.pending: deque[PendingWrite] = deque()
         self.sequence = 0
+        self.tick = 0
+
+    @property
+    def sync_wait_ticks(self) -> int:
+        """How long the oldest pending write has waited."""
+        return self.tick - self.pending[0].began_tick if self.pending else 0
 
     def send(self, to: MemberId, message: Message) -> None:
         """Send at once."""
@@ -97,7 +104,7 @@ class Outputs:
     def begin_write(self, last_index: int) -> int:
         """Number a write that ends at ``last_index``; promises made so far wait for it."""
         self.sequence += 1
-        self.pending.append(PendingWrite(self.sequence, last_index, self._promises))
+        self.pending.append(PendingWrite(self.sequence, last_index, self._promises, self.tick))
         self._promises = []
         return self.sequence
 
@@ -106,7 +113,8 @@ class Outputs:
         promises = self._promises
         self._promises = []
         if self.pending:
-            self.pending[-1].messages.extend(promises)
+            for promise in promises:
+                _add_promise(self.pending[-1].messages, promise)
             return []
         return promises
 
@@ -116,11 +124,7 @@ class Outputs:
             write.last_index = min(write.last_index, last_index)
 
     def finish_writes(self, sequence: int) -> tuple[int, list[tuple[MemberId, Message]]]:
-        """Return (highest index now stable, promises that may leave).
-
-        Of several acknowledgements to one leader in one term only the last is sent: they are
-        cumulative.
-        """
+        """Return (highest index now stable, promises that may leave)."""
         stable = 0
         promises: list[tuple[MemberId, Message]] = []
         pending = self.pending
@@ -128,19 +132,16 @@ class Outputs:
             write = pending.popleft()
             stable = write.last_index
             for promise in write.messages:
-                if promises and _supersedes(promise, promises[-1]):
-                    promises[-1] = promise
-                else:
-                    promises.append(promise)
+                _add_promise(promises, promise)
         return stable, promises
 
 
-def _supersedes(new: tuple[MemberId, Message], old: tuple[MemberId, Message]) -> bool:
-    new_message, old_message = new[1], old[1]
-    return (
-        type(new_message) is AppendReply
-        and type(old_message) is AppendReply
-        and new[0] == old[0]
-        and new_message.term == old_message.term
-        and new_message.match >= old_message.match
-    )
+def _add_promise(promises: list[tuple[MemberId, Message]], new: tuple[MemberId, Message]) -> None:
+    """Keep only the highest of successive acknowledgements to one leader: they are cumulative."""
+    if promises and promises[-1][0] == new[0]:
+        old, message = promises[-1][1], new[1]
+        if type(old) is AppendReply and type(message) is AppendReply and old.term == message.term:
+            if message.match > old.match:
+                promises[-1] = new
+            return
+    promises.append(new)

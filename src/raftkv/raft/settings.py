@@ -17,6 +17,8 @@ class RaftSettings:
     """A follower that hears nothing for this long (up to twice, at random) campaigns. etcd: 10."""
     heartbeat_ticks: int = 1
     """Ticks between a leader's heartbeats. etcd: 1."""
+    unsound_ticks: int = 100
+    """A member is unsound once an entry has waited so long for its sync (ADR 10)."""
     max_append_bytes: int = 1 << 20
     """Most entry data in one append message (one entry always fits). etcd: 1 MiB."""
     max_inflight_messages: int = 4096
@@ -28,7 +30,8 @@ class RaftSettings:
     max_pending_batches: int = 4096
     """Batches of this member's own clients without a result; more are refused as overload."""
     proposal_ticks: int = 50
-    """A batch without any result for this long is reported as lost (etcd: 5 s and an election)."""
+    """A batch without any result for this long is reported as lost. While a leader is at work on
+    entries, it waits for two election timeouts more, as in etcd."""
     resend_ms: int = 5000
     """An older batch is not sent any more. This is elapsed time: a paused process counts no ticks."""
     retain_entries: int = 5000

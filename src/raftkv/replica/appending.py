@@ -20,7 +20,7 @@ from raftkv.replica.members.membership import (
     decode_change,
 )
 from raftkv.replica.members.newcomers import keeps_up
-from raftkv.values import NO_MEMBER, EntryKind, MembershipChange, MembershipChangeKind
+from raftkv.values import NO_MEMBER, EntryKind, MemberId, MembershipChange, MembershipChangeKind
 
 LEARNER_READY_PERCENT = 90
 """A learner may be promoted when it holds this share of the leader's log (etcd: 0.9), or keeps up
@@ -49,14 +49,15 @@ def append_batch(
         return None
     change = _decode_only_change(data)
     refusal = _find_change_refusal(role, membership, change)
-    if refusal is None and settings.guards_quorum and _costs_quorum(role, membership, change):
-        is_promotion = change.kind is MembershipChangeKind.PROMOTE  # callers know to ask again
-        refusal = ChangeRefusal.LEARNER_NOT_READY if is_promotion else ChangeRefusal.COSTS_QUORUM
+    if refusal is None and settings.guards_quorum:
+        refusal = _guard_quorum(role, membership, change)
     if refusal is not None:
         return Rejection.INVALID_CHANGE, refusal.value
     index = role.append(kind, data, zlib.crc32(data))
     if change.kind in VOTER_CHANGES:
         role.change_barrier = index
+    elif change.kind is MembershipChangeKind.PUBLISH:
+        role.fresh_index = index
     return None
 
 
@@ -72,23 +73,36 @@ def _decode_only_change(data: bytes) -> MembershipChange:
     return decode_change(decode_commands(data, count)[0])
 
 
-def _costs_quorum(role: Leader, membership: MembershipTable, change: MembershipChange) -> bool:
-    """Whether the voters that answer this leader would be no quorum after a change.
+def _guard_quorum(
+    role: Leader, membership: MembershipTable, change: MembershipChange
+) -> ChangeRefusal | None:
+    """Refuse a change after which the voters that answer and sync would be no quorum.
 
     The member that was asked may know less: the connection to a lost machine stands for a while.
     """
-    voters, member_id = membership.view.voters, change.member.member_id
     silent = {
         other
         for other, one in role.progress.items()
         if not ((one.is_active or one.was_active) and (one.match or one.has_answered))
     }
+    if _costs_quorum(membership, change, silent):
+        is_promotion = change.kind is MembershipChangeKind.PROMOTE  # callers know to ask again
+        return ChangeRefusal.LEARNER_NOT_READY if is_promotion else ChangeRefusal.COSTS_QUORUM
+    if _costs_quorum(membership, change, silent | role.list_unsynced()):
+        return ChangeRefusal.NOT_SYNCED
+    return None
+
+
+def _costs_quorum(
+    membership: MembershipTable, change: MembershipChange, failing: set[MemberId]
+) -> bool:
+    voters, member_id = membership.view.voters, change.member.member_id
     if change.kind is MembershipChangeKind.REMOVE and member_id in voters:
-        return not has_quorum(sorted(voters - {member_id}), voters - silent)
+        return not has_quorum(sorted(voters - {member_id}), voters - failing)
     if change.kind is MembershipChangeKind.ADD_VOTER and len(voters) > 1:
-        return not has_quorum([*voters, member_id], voters - silent)
+        return not has_quorum([*voters, member_id], voters - failing)
     if change.kind is MembershipChangeKind.PROMOTE:
-        return not has_quorum([*voters, member_id], {*voters, member_id} - silent)
+        return not has_quorum([*voters, member_id], {*voters, member_id} - failing)
     return False
 
 

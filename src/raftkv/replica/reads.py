@@ -75,9 +75,9 @@ class Reads:
         self._confirmed = still
         return ready
 
-    def expire(self, oldest_tick: int) -> list[object]:
-        """Return and forget the waiters that came before this tick, confirmed or not: a member
-        that is cut off right after the answer never applies what it must wait for.
+    def expire(self, oldest_tick: int, confirmed_tick: int) -> list[object]:
+        """Return and forget the waiters that came before this tick. Confirmed ones have their own: a
+        member that is cut off right after the answer never applies what it must wait for.
         """
         expired = [waiter for tick, waiter in self._asked if tick < oldest_tick]
         expired += [waiter for tick, waiter in self._waiting if tick < oldest_tick]
@@ -85,9 +85,9 @@ class Reads:
             self._asked = [pair for pair in self._asked if pair[0] >= oldest_tick]
             self._waiting = [pair for pair in self._waiting if pair[0] >= oldest_tick]
         for position, (index, pairs) in enumerate(self._confirmed):
-            if pairs[0][0] < oldest_tick:
-                expired += [waiter for tick, waiter in pairs if tick < oldest_tick]
-                still = [pair for pair in pairs if pair[0] >= oldest_tick]
+            if pairs[0][0] < confirmed_tick:
+                expired += [waiter for tick, waiter in pairs if tick < confirmed_tick]
+                still = [pair for pair in pairs if pair[0] >= confirmed_tick]
                 self._confirmed[position] = (index, still)
         self._confirmed = [(index, pairs) for index, pairs in self._confirmed if pairs]
         return expired

@@ -101,6 +101,7 @@ class Replica:
         "_is_tick",
         "_leadership",
         "_leases",
+        "_led_tick",
         "_level",
         "_levels",
         "_newcomers",
@@ -145,6 +146,8 @@ class Replica:
         self._levels: dict[MemberId, int] = {}
         """What the others said they understand."""
         self._tick = 0
+        self._led_tick = 0
+        """The last one at which a leader was known."""
         self._is_tick = False
         self.has_deferred = False
         """Whether the last step left something to be applied by one without inputs."""
@@ -312,15 +315,21 @@ class Replica:
         self._is_tick = True
         self._tick += 1
         self._core.tick()
-        self._proposals.expire(self._tick - self._settings.proposal_ticks)
+        self._proposals.expire(self._tick - self._find_proposal_ticks())
         self._forwarding.tick()
-        oldest_tick = self._tick - 2 * self._settings.election_ticks
-        if self._core.state.congested_ticks:  # questions then wait as long as writes do
-            oldest_tick = min(oldest_tick, self._tick - self._settings.proposal_ticks)
-        expired = self._reads.expire(oldest_tick)
+        state, settings = self._core.state, self._settings
+        if state.leader_id != NO_MEMBER:
+            self._led_tick = self._tick
+        soon = self._tick - 2 * settings.election_ticks
+        late = min(soon, self._tick - settings.proposal_ticks)
+        # Questions wait as long as writes do: for a long message, or for a leader to be replaced.
+        confirmed_tick = late if state.congested_ticks else soon
+        is_led = self._tick - self._led_tick <= settings.election_ticks
+        asked_tick = late if is_led else confirmed_tick
+        expired = self._reads.expire(asked_tick, confirmed_tick)
         if self._leases.rounds_count:
             expired = self._drop_rounds(expired)
-        expired += self._leases.expire(oldest_tick)
+        expired += self._leases.expire(asked_tick)
         self._follow_leadership()
         self._compare_states()
         self._tend_membership()
@@ -332,6 +341,12 @@ class Replica:
         failed = self._transfers.expire(self._tick)
         if failed:
             self._turn_away(failed, Rejection.TRANSFER_FAILED)
+
+    def _find_proposal_ticks(self) -> int:
+        """Writes that only wait for disks outlast a stall. Others should go elsewhere sooner."""
+        state, settings = self._core.state, self._settings
+        is_committing = state.leader_id != NO_MEMBER and state.log.applied < state.log.last
+        return settings.proposal_ticks + (2 * settings.election_ticks if is_committing else 0)
 
     def _take_peer_message(self, received: PeerMessage) -> None:
         message = received.message

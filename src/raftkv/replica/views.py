@@ -59,6 +59,12 @@ class ReplicaViews:
         return self._core.state.is_only_voter
 
     @property
+    def has_overdue_sync(self) -> bool:
+        """Whether a write to the log has waited for ``unsound_ticks``."""
+        state = self._core.state
+        return state.outputs.sync_wait_ticks >= state.settings.unsound_ticks
+
+    @property
     def commit_index(self) -> Index:
         """The highest entry known to be committed."""
         return Index(self._core.state.log.commit)
@@ -77,6 +83,11 @@ class ReplicaViews:
     def last_index(self) -> Index:
         """The end of this member's log."""
         return Index(self._core.state.log.last)
+
+    @property
+    def stable_index(self) -> Index:
+        """The last entry that is on this member's disk."""
+        return Index(self._core.state.log.stable)
 
     @property
     def last_term(self) -> Term:

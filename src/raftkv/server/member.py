@@ -186,6 +186,7 @@ def build_member(
         (beat_ms, standby.tick),
         (beat_ms, readiness.poll),
         (beat_ms, systemd.update),
+        (beat_ms, peers.check_clogging),
         (TELL_TIME_MS, peers.share_time),
         (1000, driver.check_disk_space),
         (1000, peers.replace_silent_links),

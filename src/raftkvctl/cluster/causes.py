@@ -150,6 +150,12 @@ OTHER_PROGRAMS: Final = Cause(
     "other programs kept the processors of {member} busy",
     "move them away, or give the member's service a higher weight",
 )
+UPLINK: Final = Cause(
+    11,
+    "the leader {member} reached all other members seconds late: its uplink may be too thin",
+    "repair that link, or write less; the leader does not give way by itself, so if the other "
+    "members have better links, restart {member}",
+)
 LINK: Final = Cause(
     12,
     "the network between {member} and {other} was slow or lost packets",

@@ -44,6 +44,7 @@ from raftkvctl.cluster.causes import (
     UNCLEAR,
     UNREACHABLE,
     UNRECORDED,
+    UPLINK,
     WATCHES,
     WORKER_LOST,
     Cause,
@@ -65,6 +66,8 @@ LONG_SYNC_US: Final = 500_000
 HUNG_COMMIT_US: Final = 10_000_000
 HUNG_WORKER_US: Final = 5_000_000
 """No load on the member explains a worker that is so much later."""
+CLOGGED_US: Final = 2_000_000
+"""Of a round trip: no distance explains that, only a queue."""
 STOLEN: Final = 100
 WAITING: Final = 300
 MEMORY_WAITING: Final = 50
@@ -162,7 +165,7 @@ def find_problems(
     names = {member.member_id: member.name for member in members}
     links = Links(names, {member.member_id: member.samples for member in members})
     problems = [problem for member in members for problem in _join(member, links)]
-    problems = _join_shared(chain(problems, alarms))
+    problems = _join_shared(chain(problems, _find_uplinks(problems, len(members)), alarms))
     for problem in problems:
         _add_effects(problem, members)
     return sorted(problems, key=lambda p: (p.rank, p.cause.rank, p.began_ms - p.ended_ms))
@@ -361,6 +364,21 @@ def _join_doubts(problems: Sequence[Problem]) -> list[Problem]:
         return False
 
     return [one for one in problems if not (one.cause is LATE_ANSWERS and is_joined(one))]
+
+
+def _find_uplinks(problems: Sequence[Problem], members_count: int) -> Iterator[Problem]:
+    """Links to all other members that are very slow at once have their leader's end in common."""
+    slow = [one for one in problems if one.cause is LINK and one.worst >= CLOGGED_US]
+    for last in slow:
+        same = [
+            one
+            for one in slow
+            if one.member == last.member and one.began_ms <= last.began_ms < one.ended_ms
+        ]
+        is_to_all = len({one.other for one in same}) >= max(members_count - 1, 2)
+        if is_to_all and last is max(same, key=attrgetter("began_ms")):
+            ended_ms = min(one.ended_ms for one in same)
+            yield replace(last, cause=UPLINK, other="", ended_ms=ended_ms)
 
 
 def _lacks_next(sample: MemberSample, interval_ms: int, samples: Sequence[MemberSample]) -> bool:

@@ -11,6 +11,7 @@ from functools import partial
 from etcdwire import messages as m
 from etcdwire.data_classes import frozen
 from etcdwire.protobuf import Message
+from etcdwire.soundness import LOG_SYNC_STALLED
 from kvclient import Client, KvClientError, RequestError
 from kvclient.methods.applied_index import replays_refused_writes, save_applied_index
 from kvclient.methods.calls import R
@@ -195,7 +196,7 @@ def _look_at(options: Options, endpoint: str) -> _Health:
             error = problem.message
         took_s = time.monotonic() - started
         if not error:
-            error = _describe_alarms(client)
+            error = _describe_alarms(client) or _describe_stall(client)
     return _Health(endpoint, took_s, error)
 
 
@@ -206,6 +207,15 @@ def _describe_alarms(client: Client) -> str:
         return "Unable to fetch the alarm list"
     names = "".join(m.AlarmType.name_of(alarm.alarm, "UNKNOWN") + " " for alarm in alarms)
     return f"Active Alarm(s): {names}" if names else ""
+
+
+def _describe_stall(client: Client) -> str:
+    """A member whose disk hangs still serves reads."""
+    try:
+        errors = client.status().errors
+    except KvClientError:  # a proxy may have no status, and etcd may keep it for root
+        return ""
+    return next((text for text in errors if text.startswith(LOG_SYNC_STALLED)), "")
 
 
 def _look_at_all(options: Options, endpoints: Sequence[str]) -> list[_Health]:

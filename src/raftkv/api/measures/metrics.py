@@ -13,6 +13,7 @@ from etcdwire.data_classes import frozen
 from etcdwire.errors import CODE_NAMES, Code
 from etcdwire.messages import AlarmType
 from etcdwire.release import COMMIT, VERSION
+from etcdwire.soundness import UNSOUND_S
 from raftkv.api.interfaces import (
     Backend,
     Consensus,
@@ -84,6 +85,12 @@ FIGURES: Final = (
         "gauge",
         "Whether this member has no vote: 1 or 0.",
         lambda of: int(of.consensus.status.is_learner),
+    ),
+    Figure(
+        "raftkv_log_sync_stalled",
+        "gauge",
+        f"Whether an entry has waited {UNSOUND_S} s or more for this member's disk: 1 or 0.",
+        lambda of: int(of.backend.is_unsound),
     ),
     Figure(
         "etcd_server_leader_changes_seen_total",

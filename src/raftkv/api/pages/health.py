@@ -8,8 +8,9 @@ from urllib.parse import parse_qsl
 
 from etcdwire.data_classes import changeable
 from etcdwire.messages import AlarmType
+from etcdwire.soundness import UNSOUND
 from raftkv.api.admission import Mode
-from raftkv.api.interfaces import Admission, Consensus, StandbyControl
+from raftkv.api.interfaces import Admission, Backend, Consensus, StandbyControl
 from raftkv.api.measures.counters import Metrics
 from raftkv.api.pages.http import NO_SNIFF, TEXT, HttpReply, HttpRequest
 from raftkv.api.waiters import OnReady
@@ -20,8 +21,10 @@ from raftkv.values import NO_MEMBER
 
 _PROBES: Final = {
     "livez": ("serializable_read",),
-    "readyz": ("data_corruption", "serializable_read", "linearizable_read", "non_learner"),
-}
+    "readyz": (
+        "data_corruption", "serializable_read", "linearizable_read", "non_learner", "log_sync",
+    ),
+}  # fmt: skip
 
 
 @changeable
@@ -31,6 +34,7 @@ class HealthChecks:
     consensus: Consensus
     store: CurrentStore
     alarms: CurrentAlarms
+    backend: Backend
     admission: Admission
     standby: StandbyControl
     metrics: Metrics
@@ -39,7 +43,7 @@ class HealthChecks:
         """Serve ``/livez`` or ``/readyz``; return False for an unknown path.
 
         A member that responds is alive: an alarm or a lost quorum is no reason for a restart. It is ready
-        if it votes, can read through a quorum and holds no damaged data.
+        if it votes, syncs its log, can read through a quorum and holds no damaged data.
         """
         _, name, *check = request.path.split("/")
         checks = _PROBES.get(name, ())
@@ -71,6 +75,10 @@ class HealthChecks:
             failures["data_corruption"] = "alarm activated: CORRUPT"
         if self.consensus.status.is_learner:
             failures["non_learner"] = "not supported for learner"
+        if self.backend.is_unsound:
+            failures["log_sync"] = UNSOUND
+        elif len(checks) > 1:  # a ready member lists the same checks as etcd
+            checks = tuple(name for name in checks if name != "log_sync")
         lines = [
             f"[-]{name} failed: {failures[name]}" if name in failures else f"[+]{name} ok"
             for name in checks
@@ -101,14 +109,16 @@ class HealthChecks:
             part = ((b"X-Raftkv-Part", role.encode()),) if role else ()
             reply.respond(200, (TEXT, *part), b'{"health":"true"}')  # scripts compare it
 
-        def fail(_: Rejected | None = None) -> None:
+        def fail(_: Rejected | None = None, body: bytes = b'{"health":"false"}') -> None:
             self.metrics.health_failures += 1
-            reply.respond(503, (TEXT,), b'{"health":"false"}')
+            reply.respond(503, (TEXT,), body)
 
         lacks_leader = self.consensus.leader_id == NO_MEMBER and not is_alone
         if alarms or lacks_leader or self.consensus.withdrawal:
             fail()
         elif is_alone:
             succeed()
+        elif self.backend.is_unsound:
+            fail(body=f'{{"health":"false","reason":"{UNSOUND}"}}'.encode())
         else:
             self.consensus.read(OnReady(succeed, fail))

@@ -27,14 +27,27 @@ from raftkv.api.scheduler import Scheduler
 from raftkv.api.turns import choose_pause_s
 from raftkv.auth import policy
 from raftkv.replica.state.replicated import CurrentStore
+from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.range_walk import walk
-from raftkv.store.ranges import has_revision_filters
+from raftkv.store.ranges import has_revision_filters, is_filtered
 from raftkv.store.txn import check_range
 
 STALLED_S: Final = 60.0
 """A client that takes nothing for so long loses its answer: the store keeps all that it is to show."""
 SLOW_S: Final = 0.25
 """A range that has waited so long in all for its client goes on without a place in the queue."""
+
+
+def is_page(request: RangeRequest) -> bool:
+    """Whether a range reads few rows, however many keys it spans."""
+    is_short = not is_filtered(request) and 0 < request.limit <= limits.LARGE_KEYS
+    return request.count_only or is_short
+
+
+def has_few_keys(store: KeyValueStore, request: RangeRequest) -> bool:
+    if is_page(request) or not request.range_end:
+        return True
+    return store.keys_at_most(request.key, request.range_end) <= limits.LARGE_KEYS
 
 
 class _Scan:
@@ -44,11 +57,12 @@ class _Scan:
         self._large = large
         self.client = client
         self.walk = walk(large.store(), request)
+        self.queue = large.page_queue if has_few_keys(large.store(), request) else large.queue
 
     def start(self, call: LongCall | OutStream, step: Callable[[], None]) -> None:
         """Take the first step once the queue admits this range."""
         ticket = Ticket(self, self.client, lambda: call.is_open, partial(self.schedule, step))
-        if self._large.queue.enter(ticket):
+        if self.queue.enter(ticket):
             self.run(step)
 
     def schedule(self, step: Callable[[], None]) -> None:
@@ -98,7 +112,7 @@ class _Scan:
     def close(self) -> None:
         """Unpin the revision, and free the collected rows in steps."""
         self.walk.close()
-        self._large.queue.leave(self)
+        self.queue.leave(self)
         self._forget()
 
     def _forget(self) -> None:
@@ -137,7 +151,7 @@ class _Sending:
             self.waited_s += pause_s
             self.waited_in_all_s += pause_s
             if self.waited_in_all_s > SLOW_S:
-                self.large.queue.leave(scan)
+                scan.queue.leave(scan)
             self.large.scheduler.call_later(pause_s, partial(scan.run, self.step))
             return
         self.waited_s = 0.0
@@ -158,6 +172,8 @@ class LargeRanges:
     headers: ResponseHeaders
     scheduler: Scheduler
     queue: ScanQueue = field(default_factory=ScanQueue)
+    page_queue: ScanQueue = field(default_factory=ScanQueue)
+    """For ranges that are large only by their values. They would wait long behind the others."""
 
     def respond(self, client: int, call: Call, request: RangeRequest) -> None:
         """Send the response to a Range as one chunked message."""
@@ -199,6 +215,8 @@ class TxnRanges:
         self._call = LongCall(call)
         self._join = join
         self._all = [_Scan(large, client, request) for request in requests]
+        if any(scan.queue is large.queue for scan in self._all):
+            self._all[0].queue = large.queue  # the first range holds the place for all
         self._answers: list[bytes] = []
         self._work = _read_whole(self._all, self._answers)
 

@@ -11,6 +11,7 @@ from etcdwire import messages as m
 from etcdwire.data_classes import changeable
 from etcdwire.messages import AlarmType
 from etcdwire.protobuf import decode_request, encode
+from etcdwire.soundness import UNSOUND
 from raftkv.api.access import Authorizer
 from raftkv.api.barrier import ReadBarrier
 from raftkv.api.calls import Call, InterceptedCall, LongCall, mark_applied
@@ -59,6 +60,8 @@ class MaintenanceService:
         ]
         if self.consensus.withdrawal:
             problems.append(f"raftkv: {self.consensus.withdrawal}")
+        if self.backend.is_unsound:
+            problems.append(UNSOUND)
         problems += self._describe_standby()
         call.ok(
             encode(

@@ -14,7 +14,7 @@ from raftkv.api.calls import Call, LongCall, to_api_error
 from raftkv.api.headers import ResponseHeaders
 from raftkv.api.interfaces import Consensus
 from raftkv.api.turns import Turns
-from raftkv.api.v3.large_ranges import LargeRanges, TxnRanges
+from raftkv.api.v3.large_ranges import LargeRanges, TxnRanges, has_few_keys, is_page
 from raftkv.api.waiters import error_of
 from raftkv.replica.effects import Rejected
 from raftkv.replica.state.replicated import CurrentStore
@@ -82,11 +82,10 @@ class RangeReader:
 
     def _read_whole(self, request: RangeRequest) -> bytes | None:
         """Return the response without its header; None if it is too large for one step."""
-        kv, is_plain = self.store(), not is_filtered(request)
-        is_page = request.count_only or (is_plain and 0 < request.limit <= limits.LARGE_KEYS)
-        if not is_page and kv.keys_at_most(request.key, request.range_end) > limits.LARGE_KEYS:
+        kv = self.store()
+        if not has_few_keys(kv, request):
             return None
-        is_cached = is_plain and not is_page
+        is_cached = not (is_filtered(request) or is_page(request))
         body = self.cache.find(kv, request) if is_cached else None
         if body is None:
             try:

@@ -17,11 +17,13 @@ from raftkv.values import Index, MemberId, Term
 class Candidate:
     """Both kinds of candidate; ``name`` is the kind."""
 
-    __slots__ = ("_state", "name", "votes")
+    __slots__ = ("_state", "_sync_ticks", "name", "votes")
 
     def __init__(self, state: MemberState, *, is_pre_vote: bool) -> None:
         self._state = state
         self.name = RoleName.PRE_CANDIDATE if is_pre_vote else RoleName.CANDIDATE
+        self._sync_ticks = 0
+        """How long the own vote took to reach the disk."""
         self.votes: dict[MemberId, bool] = {}
 
     def start(self, *, is_transfer: bool) -> RoleName | None:
@@ -43,13 +45,17 @@ class Candidate:
         return None
 
     def tick(self) -> RoleName | None:
-        """Start again with the pre-vote when the votes do not arrive."""
+        """Start again with the pre-vote when the votes do not arrive.
+
+        The voters' disks may be as slow as this one, and a vote may have to wait for two syncs.
+        """
         state = self._state
-        if self.name is RoleName.CANDIDATE and state.is_only_voter:
-            # Only the own disk is awaited; a new term would not make it faster.
+        if self.name is RoleName.CANDIDATE and state.member_id not in self.votes:
+            self._sync_ticks += 1  # a new term would not make the own disk faster
             return None
         state.election_elapsed += 1
-        if state.election_elapsed < state.timeout_ticks:
+        extra_ticks = min(2 * self._sync_ticks, state.settings.unsound_ticks)
+        if state.election_elapsed < state.timeout_ticks + extra_ticks:
             return None
         return RoleName.PRE_CANDIDATE if state.is_voter else RoleName.FOLLOWER
 

@@ -63,6 +63,8 @@ class Follower:
         if state.is_only_voter:
             # No other member could be leading: waiting would only delay the start.
             return RoleName.PRE_CANDIDATE
+        if state.leader_id == NO_MEMBER and state.outputs.pending:
+            state.election_elapsed = 0  # a candidate may be waiting for this write, its vote
         if state.election_elapsed >= state.timeout_ticks:
             return RoleName.PRE_CANDIDATE
         return None

@@ -14,8 +14,8 @@ ReadIndex             reply at once if its sender and this    the request says a
                       member are a quorum, else after a round reply to a heartbeat
 quorum check          no majority heard in one election       a cut-off leader must not answer;
                       timeout: step down                      clients should go elsewhere
-own disk stalls       hand over or step down                  a leader that cannot write only
-                                                              delays everybody
+disks stall           hand over, if others would do better    with equal disks an election only
+                      (``stalls``)                            adds to the wait
 removed or demoted    step down after the change is applied   until then its vote still counts
 ===================== ======================================= ================================
 
@@ -45,6 +45,7 @@ from raftkv.raft.messages import (
 from raftkv.raft.quorum import has_quorum, majority_index
 from raftkv.raft.roles.progress import Progress, ProgressState, find_successor
 from raftkv.raft.roles.read_index import ReadRequest, ReadRounds
+from raftkv.raft.roles.stalls import Stalls
 from raftkv.values import NO_MEMBER, Entry, EntryKind, Index, MemberId, Term
 
 CATCH_UP_STEP_BYTES: Final = 512 << 10
@@ -57,9 +58,11 @@ class Leader:
     __slots__ = (
         "_former_term",
         "_heartbeat_elapsed",
+        "_stalls",
         "_state",
         "change_barrier",
         "first_index",
+        "fresh_index",
         "progress",
         "reads",
         "transfer_elapsed",
@@ -72,12 +75,15 @@ class Leader:
     def __init__(self, state: MemberState) -> None:
         self._state = state
         self._heartbeat_elapsed = 0
+        self._stalls = Stalls(state)
         self.first_index: int = state.log.last + 1
         """Index of the empty entry that opens this term."""
         self._former_term = state.log.last_term
         self.change_barrier: int = self.first_index
         """No voter may be added or removed before this index is applied (one step at a time;
         and not before this leader committed in its own term: Ongaro, raft-dev, July 2015)."""
+        self.fresh_index: int = self.first_index
+        """The entry that the voters must have synced before a change may rely on them."""
         self.progress: dict[MemberId, Progress] = {}
         """Sorted by member, so that every loop over it is deterministic."""
         self.reads = ReadRounds(state.member_id)
@@ -129,7 +135,10 @@ class Leader:
         """Heartbeats, the quorum check, the disk check and the end of a vain transfer."""
         state = self._state
         settings = state.settings
-        if self._is_disk_stalled():
+        if self._stalls.tick(self.progress):
+            successor = find_successor(state.voters, self.progress)
+            if successor != NO_MEMBER:
+                state.outputs.send(successor, TimeoutNow(Term(state.term)))
             return RoleName.FOLLOWER
         if self.transferee != NO_MEMBER:
             self.transfer_elapsed += 1
@@ -153,19 +162,12 @@ class Leader:
             progress.is_active = False
         return has_quorum(self._state.voters, [self._state.member_id, *active])
 
-    def _is_disk_stalled(self) -> bool:
-        """A log sync takes longer than an election timeout: let somebody else lead."""
+    def list_unsynced(self) -> set[MemberId]:
+        """The members whose disks lack the entry at ``fresh_index``, this one included."""
         state = self._state
-        pending = state.outputs.pending
-        if not pending:
-            return False
-        pending[0].ticks += 1
-        if pending[0].ticks < state.settings.election_ticks or state.is_only_voter:
-            return False
-        successor = find_successor(state.voters, self.progress)
-        if successor != NO_MEMBER:
-            state.outputs.send(successor, TimeoutNow(Term(state.term)))
-        return True
+        matches = {member: one.match for member, one in self.progress.items()}
+        matches[state.member_id] = state.log.stable
+        return {member for member, match in matches.items() if match < self.fresh_index}
 
     def signal_life(self) -> None:
         """Send heartbeats and the commit index, so that the followers apply at the same time."""

@@ -63,6 +63,7 @@ class ChangeRefusal(enum.Enum):
     LEVEL_NOT_ABOVE = "the cluster is at this level"
     CHANGE_IN_FLIGHT = "another change is in flight"
     COSTS_QUORUM = "the voters that answer would be no quorum"
+    NOT_SYNCED = "the voters that sync would be no quorum"
     TOO_LONG = "a name or URL is too long"
 
 

@@ -13,6 +13,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import repeat
 from typing import Final
 
@@ -20,7 +21,7 @@ from raftkv.api.admission import NORMAL, Verdict, Write, judge
 from raftkv.api.audit.calls import Auditor
 from raftkv.api.interfaces import Consensus
 from raftkv.api.measures.counters import Metrics
-from raftkv.api.waiters import OwnWaiter, ReadyWaiter, ResultWaiter
+from raftkv.api.waiters import OnReady, OwnWaiter, ReadyWaiter, ResultWaiter
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.effects import Effects, InstallSnapshot, Persist, Rejected, Rejection
 from raftkv.replica.inputs import (
@@ -39,6 +40,7 @@ from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import Phase
 from raftkv.replica.step import Replica
 from raftkv.replication.standby import Standby
+from raftkv.server.consensus.fresh_quorum import GuardedChange, changes_quorum
 from raftkv.server.consensus.notifications import (
     notify_answered,
     notify_applied,
@@ -161,7 +163,11 @@ class Driver(Consensus):
         self._schedule()
 
     def change_membership(self, change: MembershipChange, waiter: ReadyWaiter) -> None:
-        self.feed(ProposeMembership(change, waiter))
+        own = self.membership.members.get(self.member_id)
+        if own and self.config.strict_reconfig and changes_quorum(change, self.membership):
+            GuardedChange(change, waiter, self.feed, self.loop.call_later).start(own)
+        else:
+            self.feed(ProposeMembership(change, waiter))
 
     def transfer_leadership(self, to: MemberId, waiter: ReadyWaiter) -> None:
         self.feed(TransferLeadership(to, waiter))
@@ -170,14 +176,29 @@ class Driver(Consensus):
         self._replica.needed_level = STANDBYS
 
     def step_down(self, done: Callable[[], None]) -> None:
-        """Transfer leadership if a voter can take it. ``done`` runs within an election timeout."""
+        """Transfer leadership if a voter can take it. ``done`` runs within an election timeout.
+
+        It waits for this member's first acknowledgement. Without that, the next leader could not
+        tell an older copy of this disk from the right one.
+        """
         transferee = choose_transferee(self, self._peers)
         if transferee == NO_MEMBER:
             done()
             return
         waiter = OwnWaiter(done)
-        self.transfer_leadership(transferee, waiter)
-        self.loop.call_later(self.config.election_ms / 1000, waiter.finish)
+        deadline_s = self.loop.time() + self.config.election_ms / 1000
+        acknowledge = partial(self._await_acknowledgement, waiter, deadline_s)
+        self.transfer_leadership(transferee, OnReady(acknowledge, waiter.rejected))
+        self.loop.call_at(deadline_s, waiter.finish)
+
+    def _await_acknowledgement(self, waiter: OwnWaiter, deadline_s: float, index: int = 0) -> None:
+        status = self.status
+        if not index and status.last_term == status.term:
+            index = status.last_index
+        if 0 < index <= status.stable_index or self.loop.time() >= deadline_s:
+            waiter.finish()
+        else:
+            self.loop.call_later(0.002, self._await_acknowledgement, waiter, deadline_s, index)
 
     def check_disk_space(self) -> None:
         """Retry the writes that wait for space. A leader with a full disk steps down."""

@@ -91,6 +91,12 @@ class MemberStore:
         """Of entries that stay in memory because a full disk takes no commit, at the last look."""
         self._stall = WriteStall()
 
+    @property
+    def is_unsound(self) -> bool:
+        """Nobody could stand in for a sole voter, and a full disk has an alarm of its own."""
+        is_exempt = self._replica.is_only_voter or self.log.is_out_of_space
+        return self._replica.has_overdue_sync and not is_exempt
+
     def size_bytes(self) -> int:
         return self.files.size_bytes()
 

@@ -1,7 +1,7 @@
 """The peer plane: one outgoing connection per member for messages, more for snapshots.
 
 Each begins as ``introductions`` describes. A voter that cannot be dialled gets its messages over its own
-connection instead, which is called the way back.
+connection instead, which is called the way back. A clogged connection gets a ``side_link``.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
 from etcdwire.own_services.samples import UNACKNOWLEDGED_MS
+from kvclient.connections.delivery import count_undelivered
 from raftkv.api.measures.counters import Metrics
 from raftkv.backend.pages import FORM
 from raftkv.dialling import dial, end_when_silent
-from raftkv.raft.messages import Append, Commit, Heartbeat, Message
+from raftkv.raft.messages import Append, Commit, Heartbeat, LeaderTime, Message
 from raftkv.replica.codecs.peer_messages import encode_frame
 from raftkv.replica.members.levels import LEVEL
+from raftkv.server.peers.clogging import Clogging
 from raftkv.server.peers.held_commit import HELD_S, HeldCommit
 from raftkv.server.peers.introductions import (
     HELLO_BYTES_MAX,
@@ -35,6 +37,7 @@ from raftkv.server.peers.introductions import (
     read_level,
 )
 from raftkv.server.peers.probes import keep_probing
+from raftkv.server.peers.side_link import URGENT, SideLink
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 from raftkv.values import ClusterId, Member, MemberId, Membership
 
@@ -193,6 +196,11 @@ class PeerLink(asyncio.Protocol):
         self._named: tuple[str, ...] = ()
         """Our own URLs, as the introduction of this connection has them."""
         self._gathered: list[bytes] = []
+        self._clogging = Clogging()
+        self._side: SideLink | None = None
+        self._side_due_s = 0.0
+        self._time_frame = b""
+        """The last ``LeaderTime``, which may be stuck in the first connection."""
         self._held = HeldCommit()
         self._held_timer: asyncio.TimerHandle | None = None
         self._delay_s = RECONNECT_FIRST_S
@@ -217,16 +225,7 @@ class PeerLink(asyncio.Protocol):
         self._attempt += 1
         url = urlsplit(self.url)
         try:
-            await asyncio.wait_for(
-                dial(
-                    partial(self._loop.create_connection, lambda: self),
-                    url.hostname or "",
-                    url.port or 0,
-                    self._context if url.scheme == "https" else None,
-                    PEER_SERVER_NAME,
-                ),
-                CONNECT_TIMEOUT_S,
-            )
+            await self._dial(self)
         except (OSError, ValueError, asyncio.TimeoutError) as error:
             reason = str(error) or "timed out"
             self._say(f"cannot reach peer {self._member_id:x} at {url.geturl()}: {reason}")
@@ -236,6 +235,35 @@ class PeerLink(asyncio.Protocol):
             if not isinstance(error, ssl.SSLError):
                 self._take_way_back()
             self._retry()
+
+    async def _dial(self, protocol: asyncio.Protocol) -> None:
+        url = urlsplit(self.url)
+        await asyncio.wait_for(
+            dial(
+                partial(self._loop.create_connection, lambda: protocol),
+                url.hostname or "",
+                url.port or 0,
+                self._context if url.scheme == "https" else None,
+                PEER_SERVER_NAME,
+            ),
+            CONNECT_TIMEOUT_S,
+        )
+
+    def check_clogging(self) -> None:
+        """Call this each tick. It keeps a side link for as long as messages queue up."""
+        now_s = self._loop.time()
+        if self._is_accepted:
+            waited_s = self._clogging.note(now_s, count_undelivered(self._transport))
+            if waited_s:
+                self._metrics.round_trip.observe(waited_s)  # heartbeats will not show it
+        is_wanted = self._is_accepted and self._clogging.is_clogged(now_s)
+        if self._side is not None and (self._side.has_ended or not is_wanted):
+            self._side.close()
+            self._side = None
+        if is_wanted and self._side is None and now_s >= self._side_due_s:
+            self._side_due_s = now_s + RECONNECT_MAX_S
+            opening = hello("messages", self._host, self._member_id) + self._time_frame
+            self._side = SideLink(self._dial, opening)
 
     def offer(self, way_back: WayBack) -> None:
         """The peer has connected. Its former connection is probably dead."""
@@ -304,6 +332,7 @@ class PeerLink(asyncio.Protocol):
         self._transport = transport
         self._is_accepted = False
         self._answer = b""
+        self._clogging = Clogging()
         end_when_silent(transport, UNACKNOWLEDGED_MS)
         # The way may have broken behind the handshake: TCP would wait for a quarter of an hour.
         self._timer = self._loop.call_later(CONNECT_TIMEOUT_S, self._give_up)
@@ -427,10 +456,17 @@ class PeerLink(asyncio.Protocol):
             self._note_append(message)
         elif type(message) is Heartbeat:
             self._metrics.begin_trip(message.round_id, time.monotonic())
+        elif type(message) is LeaderTime:
+            self._time_frame = frame = frame or encode_frame(message)
         elif type(message) is Commit and self._held.hold(message, self._loop.time()):
             if self._held_timer is None:
                 self._held_timer = self._loop.call_later(HELD_S, self._send_held)
             return frame
+        if self._side is not None and type(message) in URGENT:
+            frame = frame or encode_frame(message)
+            if self._side.write(frame):
+                self._metrics.sent_bytes += len(frame)
+                return frame
         held = self._held.take_before(message)
         if held is not None:
             self._gathered.append(encode_frame(held))
@@ -473,6 +509,7 @@ class PeerLink(asyncio.Protocol):
         ):
             data = gathered[0] if len(gathered) == 1 else b"".join(gathered)
             self._metrics.sent_bytes += len(data)
+            self._clogging.written_bytes += len(data)
             transport.write(data)
         gathered.clear()
 
@@ -496,6 +533,8 @@ class PeerLink(asyncio.Protocol):
         for task in (self._task, self._probing):
             if task is not None:
                 task.cancel()
+        if self._side is not None:
+            self._side.close()
         if self._transport is not None:
             self._transport.close()
 

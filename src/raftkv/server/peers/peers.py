@@ -205,6 +205,11 @@ class Peers:
             if seconds % limit_s == 0:
                 self._links[member_id].replace_silent(asks_peer=True)
 
+    def check_clogging(self) -> None:
+        """Call this each tick."""
+        for link in self._links.values():
+            link.check_clogging()
+
     def step_down(self) -> None:
         """See ``SnapshotTraffic``."""
         self._owner.step_down(lambda: None)

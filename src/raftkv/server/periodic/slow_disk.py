@@ -1,6 +1,6 @@
 """Giving up leadership when the own disk is much slower than the others'.
 
-A leader whose sync does not come back at all gives up in the core, after an election timeout. One
+A leader whose sync does not come back at all gives up in the core (``raft.roles.stalls``). One
 whose disk is merely slow does not hold up writes while the others are a majority without it; but it
 does as soon as one of them is gone, so leadership moves off it while all is well. What it knows of
 another's disk is the time from an append to its acknowledgement, which has the network in it: so the
@@ -10,6 +10,7 @@ other one's disk is never thought faster than it is.
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Final
@@ -77,7 +78,14 @@ def leave_slow_disk(
         return
     voters = list_reachable(consensus, peers).intersection(consensus.membership.voters)
     own_s = list(metrics.log_syncs)
-    to = policy.step(monotonic_ms(), own_s, {i: metrics.peer(i).appends for i in voters})
+    # Acknowledgements from before a stall say nothing about a voter that is overdue now.
+    overdue_before_s = time.monotonic() - median(own_s or [0]) / FACTOR
+    others_s = {
+        i: metrics.peer(i).appends
+        for i in voters
+        if not 0 < metrics.peer(i).append_sent_at < overdue_before_s
+    }
+    to = policy.step(monotonic_ms(), own_s, others_s)
     if to != NO_MEMBER:
         _LOG.warning(
             "syncs of the log take %.0f ms here, %s acknowledges in %.0f ms: transferring leadership",

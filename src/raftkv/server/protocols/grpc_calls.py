@@ -24,20 +24,20 @@ _NO_REQUEST: Final = ApiError(Code.INTERNAL, "grpc: the call ended without a who
 class UnaryCall:
     """A unary gRPC call (``calls.Call``)."""
 
-    __slots__ = ("_codec", "_counter", "_stream_id")
+    __slots__ = ("_codec", "_counter", "stream_id")
     identity: Final = None
 
     def __init__(self, codec: CallCarrier, stream_id: int, counter: Outcome) -> None:
         self._codec = codec
-        self._stream_id = stream_id
+        self.stream_id = stream_id
         self._counter = counter
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         """See ``calls.Call``."""
         if callback is None:
-            self._codec.drop_closer(self._stream_id)
-        elif self._stream_id in self._codec.session.streams:
-            self._codec.set_closer(self._stream_id, partial(self._give_up, callback))
+            self._codec.drop_closer(self.stream_id)
+        elif self.stream_id in self._codec.session.streams:
+            self._codec.set_closer(self.stream_id, partial(self._give_up, callback))
         else:
             self._give_up(callback)
 
@@ -55,7 +55,7 @@ class UnaryCall:
             )
             self.fail(ApiError(Code.RESOURCE_EXHAUSTED, text))
             return None
-        return _UnaryBody(self._codec, self._stream_id, length, self._counter)
+        return _UnaryBody(self._codec, self.stream_id, length, self._counter)
 
     def ok(self, body: bytes) -> None:
         """Answer."""
@@ -65,7 +65,7 @@ class UnaryCall:
         size = len(body)
         self._counter.succeed(size)
         codec.session.send_whole(
-            self._stream_id,
+            self.stream_id,
             _RESPONSE_HEADERS,
             b"\x00" + size.to_bytes(4, "big") + body,
             _TRAILERS_OK,
@@ -80,14 +80,14 @@ class UnaryCall:
         self._counter.fail(error.code)
         session = codec.session
         block = grpc.trailers_only(error.code, error.message, session.header_list_bytes)
-        session.end(self._stream_id, block)
+        session.end(self.stream_id, block)
         codec.touch()
 
     def _is_expired(self) -> bool:
         """Whether its time was over before the answer came; the answer is discarded then."""
-        if self._stream_id not in self._codec.expired:
+        if self.stream_id not in self._codec.expired:
             return False
-        self._codec.expired.discard(self._stream_id)
+        self._codec.expired.discard(self.stream_id)
         return True
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from etcdwire.errors import ApiError, internal_error, too_large
+from etcdwire.errors import ApiError, Code, UnavailableError, internal_error, too_large
 from etcdwire.http.http1 import (
     CHUNKED,
     HEAD_BYTES_MAX,
@@ -43,6 +43,13 @@ from raftkv.server.sockets.connection import Connection, Plane
 
 LATE_WAIT_S: Final = 1.0
 """A wait that begins when its client has closed its half lasts so long: a login is answered by then."""
+_READS: Final = ("/kv/range", "/lease/timetolive", "/member/list", "/maintenance/status")
+"""The JSON gateway takes these with POST."""
+_NOT_RUN: Final = UnavailableError(
+    Code.UNAVAILABLE,
+    "raftkv: the request was not run, because it waited until its client closed the connection; "
+    "send it again",
+)
 _DATE: Final = DateHeader(time.time)
 _HEAD_END: Final = (b"", b"")
 """Joined to the lines of a head they end it."""
@@ -334,6 +341,9 @@ class Http1Codec:
             reply.respond(400, (TEXT,), f"400 Bad Request: {error}\n".encode())
             return
         connection = self._connection
+        if connection.is_abandoned and method not in ("GET", "HEAD") and not path.endswith(_READS):
+            respond_error(reply, _NOT_RUN)  # the client may have closed only its half
+            return
         request = HttpRequest(
             method, path, query, headers, body,
             connection.common_name, connection.remote, feed=feed,

@@ -274,7 +274,12 @@ class Http2Calls:
         stream.end()
 
     def on_reset(self, stream_id: int) -> None:
-        """The client gave up."""
+        """The client gave up. A call that arrived in the same read is not run."""
+        for position, (call, _, _) in enumerate(self._batch):
+            if call.stream_id == stream_id:
+                del self._batch[position]
+                call.fail(ApiError(Code.CANCELLED, "context canceled"))
+                break
         self._feeds.pop(stream_id, None)
         stream = self._streams.pop(stream_id, None)
         if stream is not None:

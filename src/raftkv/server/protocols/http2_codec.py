@@ -44,6 +44,9 @@ class Http2Codec:
 
     def receive(self, data: bytes) -> None:
         """Take bytes."""
+        if self._connection.is_abandoned:  # no client of HTTP/2 closes only its half
+            self._connection.abort()
+            return
         self._handler.handled_count = 0
         try:
             self._session.receive(data)

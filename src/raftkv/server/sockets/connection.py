@@ -24,6 +24,7 @@ from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.server import limits
 from raftkv.server.process.throttle import Throttle
 from raftkv.server.settings.client_policy import ClientPolicy
+from raftkv.server.sockets.abandonment import WAITED_MS, is_abandoned
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.trust.guard import Guard, common_name_of, outlives_authority
 
@@ -223,6 +224,9 @@ class Connection(asyncio.Protocol):
         self._may_be_sending = False
         """Spares idle connections the sweep's system calls."""
         self._silence = SilenceCheck()
+        self._check_due_s = 0.0
+        self.is_abandoned = False
+        """Whether its requests waited until the client closed: see ``abandonment``."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport."""
@@ -315,6 +319,10 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Pass bytes to the protocol that the first of them chose."""
+        now_s = self._group.loop.time()
+        if now_s >= self._check_due_s and self._transport is not None:
+            self.is_abandoned = is_abandoned(self._transport)
+        self._check_due_s = now_s + WAITED_MS / 1000  # no younger bytes have waited so long
         codec = self._codec
         if codec is None:
             codec = self._choose(data)
@@ -404,6 +412,7 @@ class Connection(asyncio.Protocol):
             return
         self._is_reading = wanted
         if wanted:
+            self._check_due_s = self._group.loop.time() + WAITED_MS / 1000  # the wait was ours
             self._transport.resume_reading()
         else:
             self._transport.pause_reading()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import time
 
+from etcdwire.soundness import UNSOUND_S
 from raftkv.api.measures.counters import Metrics
 from raftkv.api.services import new_method_counters
 from raftkv.raft.settings import RaftSettings
@@ -19,6 +20,7 @@ def make_replica(config: Config, opened: Opened) -> Replica:
     proposal_ticks = max(RaftSettings().proposal_ticks, 3 * config.election_ticks)
     settings = RaftSettings(
         election_ticks=config.election_ticks,
+        unsound_ticks=max(UNSOUND_S * 1000 // config.heartbeat_ms, 1),
         proposal_ticks=proposal_ticks,
         resend_ms=proposal_ticks * config.heartbeat_ms,
         retain_entries=min(config.snapshot_count, 5000),

@@ -103,6 +103,14 @@ class Gathering:
         items += (connection, slot, request, message, txn)
         return True
 
+    def cancel(self, connection: int, request: int) -> None:
+        """Drop a call whose client has given up already."""
+        for items in self._items.values():
+            for at in range(0, len(items), 5):
+                if items[at] == connection and items[at + 2] == request:
+                    del items[at : at + 5]
+                    return
+
     def write(self) -> None:
         """End the frames of this turn."""
         if self._items:
@@ -245,6 +253,7 @@ class RelayedCalls:
 
     def on_reset(self, stream_id: int) -> None:
         """The client gave a request up."""
+        self._gathering.cancel(self._number, stream_id)
         self._untaken.forget(stream_id)
         self._send(f.RESET, stream_id)
 

@@ -380,3 +380,18 @@ def test_clients_that_do_not_read_hold_up_no_list(monkeypatch: pytest.MonkeyPatc
     for _ in range(500):
         member.run_later()
     assert all(one.is_open != one.is_read and one.error is None for one in streams)
+
+
+def test_a_page_of_large_values_does_not_wait_for_long_ranges(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "LARGE_BYTES", 1000)
+    member = filled()
+    by_value = m.RangeRequest(b"k", b"l", 1, 0, m.SortOrder.DESCEND, m.SortTarget.VALUE)
+    long_ranges = [member.call("Range", by_value) for _ in range(4)]
+    member.run_later()
+    page = member.call("Range", m.RangeRequest(b"k", b"l", limit=10))
+    while not page.body:
+        member.run_later()
+    assert len(decode(m.RangeResponse, page.body).kvs) == 10
+    assert not any(one.body for one in long_ranges)
+    while member.later:
+        member.run_later()

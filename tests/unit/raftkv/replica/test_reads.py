@@ -24,7 +24,7 @@ def test_without_a_leader_reads_wait() -> None:
     reads = Reads(1)
     reads.gather([(0, "a")])
     assert reads.next_question(0, 1, 1, 0) is None
-    assert reads.expire(1) == ["a"]
+    assert reads.expire(1, 1) == ["a"]
     assert reads.is_idle
 
 
@@ -56,7 +56,7 @@ def test_confirmed_reads_expire_too() -> None:
     context = reads.next_question(2, 1, 1, 0)
     assert context is not None
     reads.confirm(context, 5)
-    assert reads.expire(2) == ["old"]
+    assert reads.expire(2, 2) == ["old"]
     assert reads.take_ready(5) == ["new"]
 
 

@@ -16,7 +16,6 @@ import pytest
 
 from kvclient import Client, KvClientError
 from tests.integration.daemon.replica.test_faults import leader_of
-from tests.kit.disks import ram_disk
 from tests.kit.servers import Cluster, Process
 from tests.kit.waiting import assert_within, wait_for
 from tests.kit.writer import ContinuousWriter
@@ -76,9 +75,8 @@ def leads(cluster: Cluster, others: list[str], position: int) -> bool:
         return False
 
 
-@pytest.mark.parametrize("size", [3, 5])
-def test_a_leader_whose_disk_hangs_gives_leadership_away(tmp_path: Path, size: int) -> None:
-    with Cluster("raftkv", tmp_path, size=size, flags=ELECTION) as cluster:
+def test_a_leader_of_five_whose_disk_hangs_gives_leadership_away(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, size=5, flags=ELECTION) as cluster:
         position = leader_of(cluster)
         others = [url for number, url in enumerate(cluster.endpoints) if number != position]
         with cluster.client(others) as client:
@@ -169,17 +167,3 @@ def test_a_member_whose_sync_fails_ends_at_once_and_loses_nothing(tmp_path: Path
         cluster.wait_healthy()
         writer.stop()
         assert writer.lost(cluster.endpoints) == []
-
-
-@pytest.mark.parametrize("role", ["leader", "follower"])
-def test_a_member_serves_while_its_sync_hangs(tmp_path: Path, role: str) -> None:
-    """The disk is in memory, so that it counts as fast until then."""
-    flags = ["--election-timeout=5000"]
-    with ram_disk(1) as folder, Cluster("raftkv", folder, size=3, flags=flags) as cluster:
-        member = cluster.members[(leader_of(cluster) + (role == "follower")) % 3]
-        with cluster.client([member.client_url]) as client:
-            client.put(b"k", b"before")
-            with syncs_with("delay_enter=60s", member, tmp_path / "strace.log"):
-                for number in range(5):
-                    client.put(b"k", b"%d" % number)
-                    assert client.get(b"k") == b"%d" % number

@@ -137,8 +137,9 @@ def test_a_member_does_not_claim_an_address_where_another_answers(cluster: TlsCl
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("leader", [0, 1], ids=["it led", "it followed"])
 def test_the_checks_at_a_start_ask_at_the_new_addresses(
-    cluster: TlsCluster, tmp_path: Path
+    cluster: TlsCluster, tmp_path: Path, leader: int
 ) -> None:
     first, *others = cluster.members
     wait_for(lambda: "ready to serve" in first.log.read_text(), 20, "it has published its URLs")
@@ -149,6 +150,12 @@ def test_the_checks_at_a_start_ask_at_the_new_addresses(
     for member in cluster.members:
         tell(member, [one for one in others if one is not member])
         member.start()
+    wait_healthy(cluster)
+    with Client(cluster.plain_endpoints, timeout_s=PATIENT_S) as client:
+        statuses = [client.status(endpoint) for endpoint in cluster.plain_endpoints]
+    leading = next(n for n, one in enumerate(statuses) if one.member_id == one.leader_id)
+    with Client([cluster.plain_endpoints[leading]], timeout_s=PATIENT_S) as client:
+        client.move_leader(statuses[leader].member_id)
     wait_healthy(cluster)
     first.stop()
 

@@ -113,6 +113,8 @@ CASES = [
     ),
     ("EtcdLeaderChanges", 1, 20, of_units(CHANGES, "1+1x30", "1+0x30")),
     ("EtcdLeaderChanges", 0, 20, of_units(CHANGES, "1+0x10 2 3+0x18")),  # members restarted
+    ("EtcdDiskStalled", 1, 9, of_units("raftkv_log_sync_stalled", "0+0x5 1+0x9", "0+0x15")),
+    ("EtcdDiskStalled", 0, 9, of_units("raftkv_log_sync_stalled", "0+0x7 1 0+0x7")),
     ("EtcdSlowDisk", 1, 30, syncs(90, 10)),
     ("EtcdSlowDisk", 0, 30, syncs(1000, 1)),
     ("EtcdSlowDisk", 0, 30, syncs(0, 0)),  # nobody writes

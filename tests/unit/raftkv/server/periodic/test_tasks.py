@@ -65,8 +65,11 @@ def test_compactor_ignores_revisions_of_a_discarded_history(
     assert proposed == [encode_compact(600, CommandKind.MEMBER_COMPACT)]
 
 
-def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Both come once a second, so each comparison may find no follower heard since the check."""
+@pytest.mark.parametrize(("append_sent_at", "successors"), [(0.0, [3]), (0.001, [])])
+def test_a_slow_leader_gives_way_to_a_voter_that_is_still_fast(
+    monkeypatch: pytest.MonkeyPatch, append_sent_at: float, successors: list[int]
+) -> None:
+    """Comparisons and quorum checks both come once a second, so no follower may be active then."""
     chosen: list[int] = []
     members = {i: SimpleNamespace(name=f"m{i}") for i in (1, 2, 3)}
     host: Any = SimpleNamespace(
@@ -80,7 +83,8 @@ def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch
         ),
         trouble=lambda _: "",
         metrics=SimpleNamespace(
-            log_syncs=[0.5] * 10, peer=lambda _: SimpleNamespace(appends=[0.001] * 10)
+            log_syncs=[0.5] * 10,
+            peer=lambda _: SimpleNamespace(appends=[0.001] * 10, append_sent_at=append_sent_at),
         ),
         transfer_leadership=lambda member, _: chosen.append(member),
     )
@@ -88,7 +92,7 @@ def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch
     for second in range(1, 30):
         monkeypatch.setattr("time.monotonic_ns", lambda second=second: second * 10**9)
         leave_slow_disk(policy, host, host, host.metrics)
-    assert chosen == [3]
+    assert chosen == successors
 
 
 def make_leader(tree: TreeV2) -> Any:

@@ -19,6 +19,7 @@ class Wire:
     """A connection whose loop turns when it is told to."""
 
     common_name = remote = ""
+    is_abandoned = False
 
     def __init__(self) -> None:
         self.postponed: list[Callable[[], None]] = []

@@ -21,6 +21,7 @@ class Wire:
     """A connection of which only the answers count."""
 
     common_name = remote = ""
+    is_abandoned = False
 
     def touch(self) -> None:
         pass
