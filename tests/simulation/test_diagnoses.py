@@ -38,6 +38,7 @@ REASONS = {
     causes.CORRUPT: {"corrupt"},
     causes.STOPPED: {"taken over"},
     causes.LINK: {"slow link", "cut"},
+    causes.UPLINK: {"slow link", "cut"},
     causes.CERTIFICATE: {"refused"},
     causes.CONNECTIONS: {"handshakes"},
     causes.OTHER_PROGRAMS: {"hogs"},

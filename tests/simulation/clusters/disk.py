@@ -93,6 +93,9 @@ class Disk:
         self.queue: list[Persist] = []
         self.latency_max = 8 * MILLISECOND
         self.stalled_until = 0
+        self.slow_sync = 0
+        """If set, the log's syncs take about so long, one after the other."""
+        self._last_sync = (0, 0)
         self.incarnation = 0
         self.fails_next_sync = False
         self._true: tuple[LogFile, BackendState] | None = None
@@ -102,6 +105,17 @@ class Disk:
         """Return how long a sync begun now takes."""
         stall = max(0, self.stalled_until - self._world.now)
         return stall + self._world.between(200, self.latency_max)
+
+    def log_latency(self) -> int:
+        """Return how long a write to the log waits. It misses a slow sync that has begun."""
+        if not self.slow_sync:
+            return self.latency()
+        now, (begin, end) = self._world.now, self._last_sync
+        if begin < now:
+            begin = max(now, end)
+            end = begin + self.slow_sync * self._world.between(90, 110) // 100
+            self._last_sync = begin, end
+        return end - now
 
     def enqueue(self, persist: Persist) -> bool:
         """Take a write, not synced yet; say whether it replaces entries."""

@@ -83,12 +83,15 @@ class Faults:
         self._network.cut.clear()
         self._network.weather = CALM
         for member in self._members.values():
-            member.disk.stalled_until = 0
-            member.disk.fails_next_sync = False
-            member.paused_until = member.frozen_until = 0
-            if not member.is_running and not member.is_removed:
-                member.start()
+            self.heal_member(member)
         self._world.tell("all faults heal")
+
+    def heal_member(self, member: SimulatedMember) -> None:
+        member.disk.stalled_until = 0
+        member.disk.fails_next_sync = False
+        member.paused_until = member.frozen_until = 0
+        if not member.is_running and not member.is_removed:
+            member.start()
 
     # ---- processes -------------------------------------------------------------------
 
@@ -261,7 +264,8 @@ class Faults:
         self._world.after(self._world.between(200 * MILLISECOND, 5 * SECOND), self._mend, pairs)
 
     def _mend(self, pairs: set[tuple[int, int]]) -> None:
-        self._network.cut -= pairs
+        if self.is_active:
+            self._network.cut -= pairs
 
     def _split(self) -> None:
         ids = sorted(self._members)

@@ -273,7 +273,7 @@ class SimulatedMember:
         if self.disk.enqueue(persist):
             self.watching.on_replacing_write(self.member_id)
         if persist.must_sync:
-            self.world.after(self.disk.latency(), self._persisted, self.life, persist.sequence)
+            self.world.after(self.disk.log_latency(), self._persisted, self.life, persist.sequence)
 
     def _persisted(self, life: int, sequence: int) -> None:
         if life != self.life:

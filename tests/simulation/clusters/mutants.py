@@ -22,6 +22,7 @@ from raftkv.raft.quorum import has_quorum, quorum_count
 from raftkv.raft.roles.leader import Leader
 from raftkv.raft.roles.progress import Progress
 from raftkv.raft.roles.read_index import ReadRequest, ReadRounds
+from raftkv.raft.roles.stalls import Stalls
 from raftkv.replica import step
 from raftkv.replica.applying import Applier
 from raftkv.replica.effects import Effects
@@ -191,8 +192,14 @@ def _repeat_at_any_age(_: Forwarding, batch: PendingBatch) -> bool:
     return all(may_wait(batch.kind, command) for command in batch.commands)
 
 
+def _give_way_when_slow(self: Stalls, _progress: object) -> bool:
+    return self._state.outputs.sync_wait_ticks >= self._state.settings.election_ticks
+
+
 _REPLACEMENTS: dict[str, list[Replacement]] = {
     "age-counted-in-ticks": [(Forwarding, "may_repeat", _repeat_at_any_age)],
+    "hung-leader-waits-for-a-quorum": [(Stalls, "_may_others_commit", _never)],
+    "slow-leader-always-gives-way": [(Stalls, "tick", _give_way_when_slow)],
     "vote-not-persisted": [],
     "term-not-persisted": [],
     "torn-writes": [(RaftCore, "__init__", _trust_torn_commit)],

@@ -35,6 +35,7 @@ class Operations:
         self._members = members
         self._next_id = 100
         self.done_count = 0
+        self.may_change = True
 
     def transfer(self) -> None:
         """Ask some member to hand leadership to some voter."""
@@ -62,7 +63,7 @@ class Operations:
         leading = [m for m in self._members.values() if m.leads]
         if to_leader and leading:
             member = leading[-1]
-        if member is None:
+        if member is None or not self.may_change:
             return
         for _ in range(2 if self._world.happens(0.3) else 1):
             self._change(member)
