@@ -18,7 +18,7 @@ from tests.kit.builds import IS_COMPILED, LIBRARY
 from tests.kit.held_mutexes import holds_robust_mutex
 from tests.kit.servers import Cluster
 from tests.kit.sweeps import FIRST_SEED, SWEEP
-from tests.parts import GATE, PARTS, TIERS, Selection, find_group, find_part, select_part
+from tests.parts import GATE, LONG, PARTS, TIERS, Selection, find_group, find_part
 
 settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -28,6 +28,7 @@ for _name in [name for name in os.environ if name.startswith("AWS_")]:
     del os.environ[_name]
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # no test may ask a cloud for its role
 os.environ.pop("PYTHONUNBUFFERED", None)  # it would hide a line that a program holds back
+os.environ.setdefault("PYTHON_CPU_COUNT", "2")  # members start no workers, on any host
 gc.set_threshold(20_000)  # with Python 3.11's 700, collections take 5% of the unit tests' time
 
 SHOWN_LINES = 30
@@ -101,8 +102,16 @@ _FAILED_STORIES = pytest.StashKey[set[Path]]()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=TIERS, default="default", help="the last tier to run")
-    parser.addoption("--part", choices=PARTS, help="run one part of ./run test-long")
+    parser.addoption("--part", choices=LONG, help="run one part of ./run test-long")
     parser.addoption("--gate", choices=GATE, help="run one part of ./run test-release")
+    parser.addoption("--must-run", action="store_true", help="fail if all tests are skipped")
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    terminal = session.config.pluginmanager.get_plugin("terminalreporter")
+    if session.config.option.must_run and not (session.exitstatus or terminal.stats.get("passed")):
+        terminal.write_line("\nNo test ran. The reasons for the skips follow.", red=True)
+        session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
 
 
 def pytest_report_header() -> str:
@@ -114,7 +123,7 @@ def _select(config: pytest.Config) -> Selection:
     if config.option.gate:
         return GATE[config.option.gate]
     if config.option.part:
-        return select_part(config.option.part)
+        return LONG[config.option.part]
     return Selection(tuple(PARTS), TIERS[: TIERS.index(config.option.tier) + 1])
 
 

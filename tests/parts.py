@@ -31,34 +31,35 @@ SPEED = (
 
 PARTS = {
     "speed": SPEED,
+    "fault-matrix": ("fault_matrix/*",),
     "compatibility-charm": ("compatibility/test_actions",),
-    "compatibility": ("compatibility/*",),
+    "compatibility-engine": ("compatibility/*",),
     "compiled": _charm("compiled_engine"),
-    "charm-life": _charm("life consumers authorities lone_members three_units turns"),
+    "charm-stories": _charm("life consumers authorities lone_members three_units turns"),
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
     "charm-upgrades": _charm("upgrades first_release adoption"),
-    "charm-healing": _charm("self_healing dead_machines"),
+    "charm-repairs": _charm("self_healing dead_machines"),
     "charm-by-hand": _charm("runbooks_* users_by_hand changed_machines"),
     "charm-sweep-alone": _charm("sweep_alone"),
     "charm-sweep-paused": _charm("sweep_paused"),
     "charm-etcd": _charm("engine_* cluster_view"),
     "manual-recovery": ("integration/etcd/manual/test_pages_of_recovery",),
     "manual-charmhub": ("integration/etcd/manual/test_pages_of_charmhub",),
-    "manual": ("integration/etcd/manual/*",),
+    "manual-pages": ("integration/etcd/manual/*",),
     "charm-options": ("integration/etcd/*",),
     "localjuju": ("integration/localjuju/*",),
     "standbys": ("integration/daemon/replication/*",),
-    "backups": ("integration/daemon/kvbackup/*", "integration/daemon/snapshot/*"),
+    "repositories": ("integration/daemon/kvbackup/*", "integration/daemon/snapshot/*"),
     "disks": _daemon("*disk* power_cut* failed_syncs file_systems *space large_stores"),
     "faults": _daemon("failover faults histories partitions *voter* transfers clocks *leases"),
-    "engine": ("integration/daemon/*",),
+    "daemon": ("integration/daemon/*",),
     "conformance": ("conformance/api/*", "conformance/raftkvctl/*", "differential/*"),
     "pythons": ("integration/test_pythons",),
-    "clients": ("integration/*", "conformance/*"),
+    "client-programs": ("integration/*", "conformance/*"),
     "kubernetes": ("kubernetes/*",),
     "charm-simulations": ("simulation/charm/*",),
-    "simulations": ("simulation/*",),
+    "engine-simulations": ("simulation/*",),
     "unit": ("*",),
 }
 """The parts of ``./run test-long``. A file belongs to the first part that matches."""
@@ -72,39 +73,47 @@ class Selection(NamedTuple):
     workers: int = 3
     build: str = "compiled"
     """The engine that members and units run; see ``tests/kit/builds.py``."""
+    cores: int = 2
+    """How many a member believes it has. With more than two, it starts workers."""
 
 
-_SIMULATIONS = ("simulations", "charm-simulations")
+_SIMULATIONS = ("engine-simulations", "charm-simulations")
 _BOTH = ("default", "long")
 GATE = {
     "default": Selection(
-        tuple(one for one in PARTS if one not in _SIMULATIONS), ("default",), 4, "interpreted"
+        tuple(one for one in PARTS if one not in _SIMULATIONS), ("default",), 4, "interpreted", 4
     ),
     "simulations": Selection(_SIMULATIONS, _BOTH, 2, "interpreted"),
     "pythons": Selection(("pythons",), workers=1, build="interpreted"),
-    "engine": Selection(("engine", "faults", "disks", "conformance"), _BOTH),
-    "backups": Selection(("backups", "standbys"), _BOTH, workers=4),
+    "engine": Selection(("daemon", "faults", "disks", "conformance"), _BOTH),
+    "backups": Selection(("repositories", "standbys"), _BOTH, workers=4),
     "speed": Selection(("speed",), _BOTH, workers=1),
-    "clients": Selection(("clients", "kubernetes", "unit"), workers=4),
+    "fault-matrix": Selection(("fault-matrix",), workers=1),
+    "clients": Selection(("client-programs", "kubernetes", "unit"), workers=4),
     "compiled": Selection(("compiled",), workers=1),
-    "compatibility": Selection(("compatibility", "compatibility-charm"), build="interpreted"),
+    "compatibility": Selection(
+        ("compatibility-engine", "compatibility-charm"), build="interpreted"
+    ),
     "localjuju": Selection(("localjuju",), build="interpreted"),
-    "manual": Selection(("manual", "manual-recovery", "manual-charmhub"), workers=2),
+    "manual": Selection(("manual-pages", "manual-recovery", "manual-charmhub"), workers=2),
     "charm-life": Selection(
         tuple(
             f"charm-{one}"
-            for one in ("life", "operations", "storage", "upgrades", "etcd", "options")
+            for one in ("stories", "operations", "storage", "upgrades", "etcd", "options")
         )
     ),
     "charm-healing": Selection(
-        ("charm-healing", "charm-by-hand", "charm-sweep-alone", "charm-sweep-paused")
+        ("charm-repairs", "charm-by-hand", "charm-sweep-alone", "charm-sweep-paused")
     ),
 }
 """The parts of ``./run test-release``. Each has enough files to keep two cores busy."""
 
-
-def select_part(name: str) -> Selection:
-    return Selection((name,), TIERS, workers=2, build="interpreted")
+LONG = {
+    name: Selection(GATE[name].parts if name in GATE else (name,), TIERS, 2, "interpreted")
+    for name in (*PARTS, *GATE)
+    if name != "default"
+}
+"""What ``./run test-long`` takes. A name of the gate stands for the same files, in all tiers."""
 
 
 def find_part(name: str) -> str:

@@ -124,3 +124,12 @@ def test_a_path_goes_to_pytest():
     path = Path(__file__).resolve().relative_to(RUN.parent)
     listed = subprocess.check_output([RUN, "test-long", path, "--collect-only", "-q"], text=True)
     assert f"{path}::test_a_path_goes_to_pytest" in listed
+
+
+def test_localjuju_does_not_pass_for_a_controller(tmp_path):
+    (tmp_path / "localjuju").touch(0o755)
+    (tmp_path / "juju").symlink_to("localjuju")
+    environment = {"PATH": f"{tmp_path}:{os.defpath}"}
+    done = subprocess.run([RUN, "test-juju"], env=environment, capture_output=True, check=False)
+    assert done.returncode == 1
+    assert b"is localjuju, not a controller" in done.stderr

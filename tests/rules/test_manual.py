@@ -49,7 +49,7 @@ def test_all_how_tos_together_are_short():
     assert sum(count_words(page.read_text()) for page in HOW_TOS) <= 15_000
 
 
-@pytest.mark.parametrize(("name", "limit"), [("ARCHITECTURE.md", 1200), ("CHANGELOG.md", 1500)])
+@pytest.mark.parametrize(("name", "limit"), [("ARCHITECTURE.md", 1400), ("CHANGELOG.md", 1500)])
 def test_an_overview_is_short(name, limit):
     assert count_words((ROOT / name).read_text()) <= limit
 

@@ -3,7 +3,8 @@
 from fnmatch import fnmatch
 from pathlib import Path
 
-from tests.parts import GATE, PARTS, find_part
+from raftkv.server.settings.workers_count import read_workers_count
+from tests.parts import GATE, LONG, PARTS, find_part
 
 TESTS = Path(__file__).resolve().parents[1]
 NAMES = [path.relative_to(TESTS).with_suffix("").as_posix() for path in TESTS.rglob("test_*.py")]
@@ -39,3 +40,14 @@ def test_the_gate_runs_the_daemon_and_the_charm_compiled():
     for tier, folders in (("default", daemon), ("long", (*daemon, "integration/etcd/"))):
         for part in {find_part(name) for name in NAMES if name.startswith(folders)}:
             assert list_taken("compiled").count((part, tier)) == 1
+
+
+def test_the_gate_runs_the_daemons_default_tests_with_and_without_workers():
+    for part in {find_part(name) for name in NAMES if name.startswith("integration/daemon/")}:
+        runs = [one for one in GATE.values() if part in one.parts and "default" in one.tiers]
+        assert {read_workers_count("auto", one.cores) > 0 for one in runs} == {False, True}
+
+
+def test_a_name_means_the_same_files_in_the_gate_and_in_the_full_matrix():
+    assert all(GATE[name].parts == (name,) for name in GATE.keys() & PARTS)
+    assert all(GATE[name].parts == LONG[name].parts for name in GATE.keys() - {"default"})

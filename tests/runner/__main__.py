@@ -9,13 +9,14 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from tests import parts
 from tests.kit.releases import ROOT
-from tests.parts import GATE, PARTS, Selection, select_part
+from tests.parts import GATE, PARTS, Selection
 from tests.runner.programs import list_failed_installations, list_missing
 from tests.runner.results import Result, judge, parse_result, read_counts
 
@@ -27,10 +28,15 @@ class Suite(NamedTuple):
     sweep: int
     folder: Path
     """Holds each part's result and log."""
+    groups: Collection[str] = ()
+    """Parts that consist of others, and run only if they are named."""
+
+    def list_whole(self) -> list[str]:
+        return [part for part in self.parts if part not in self.groups]
 
 
 RELEASE = Suite(GATE, "--gate", 1, Path(".cache/release"))
-LONG = Suite({name: select_part(name) for name in PARTS}, "--part", 8, Path(".cache/long"))
+LONG = Suite(parts.LONG, "--part", 8, Path(".cache/long"), parts.LONG.keys() - PARTS)
 PYTEST = (sys.executable, "-m", "pytest")
 OPTIONS = ("-v", "--dist=loadgroup", "--no-loadscope-reorder", "--durations=25")
 
@@ -84,6 +90,7 @@ def run_part(suite: Suite, part: str) -> Result:
     command += ["-o", "faulthandler_exit_on_timeout=false"]
     variables = {
         "ENGINE_BUILD": suite.parts[part].build,
+        "PYTHON_CPU_COUNT": str(suite.parts[part].cores),
         "SWEEP": str(suite.sweep),
         "FIRST_SEED": os.environ.get("CHARM_SEED") or str(int(commit[:6], 16)),
     }
@@ -118,7 +125,7 @@ def run_parts(suite: Suite, named: Sequence[str]) -> None:
     """Run the named parts, or else all that have not yet passed on this commit."""
     suite.folder.mkdir(parents=True, exist_ok=True)
     results = []
-    for part in named or suite.parts:
+    for part in named or suite.list_whole():
         results.append((not named and find_earlier_pass(suite, part)) or run_part(suite, part))
         print(results[-1], flush=True)
     if len(results) > 1:
@@ -144,7 +151,7 @@ def require(missing: Sequence[str]) -> None:
 def main(step: str, command: str, *named: str) -> None:
     suite = RELEASE if command == "test-release" else LONG
     if step == "list":
-        print(*suite.parts)
+        print(*suite.list_whole())
         return
     if unknown := [part for part in named if part not in suite.parts]:
         sys.exit(

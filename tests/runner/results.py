@@ -9,7 +9,7 @@ from typing import NamedTuple
 ALTERING = (
     "PYTEST_ADDOPTS", "SWEEP", "FIRST_SEED", "CHARM_SEED", "FAULTS", "FAULT_SECONDS", "ENGINE_SOURCES",
     "FORMER_CHARM", "CLIENT_WORKERS", "SHRUNKEN_LIMITS", "ROWS_IN_MEMORY", "JUJU_NETWORK",
-    "ENGINE_BUILD",
+    "ENGINE_BUILD", "PYTHON_CPU_COUNT",
 )  # fmt: skip
 """Variables that leave tests out, or change what they run."""
 _LINE = re.compile(r"(\S+) +(\w+) +(\S+) +(\d+) s, CPU +(\d+) s *(.*)")

@@ -36,7 +36,7 @@ FOUND_BY = {
     "duplicates-applied": 3,
     "expiry-ends-a-later-lease": 72,
     "failed-sync-retried": 5,
-    "follower-read-before-own-commit": 99,
+    "follower-read-before-own-commit": 44,
     "hung-leader-waits-for-a-quorum": 186,
     "lease-revoked-by-a-deposed-leader": 27,
     "level-raised-over-older-members": 1,
@@ -47,11 +47,11 @@ FOUND_BY = {
     "removed-voter-counted": 13,
     "sessions-not-in-snapshot": 1,
     "slow-leader-always-gives-way": 4,
-    "snapshot-forgets-configuration": 1,
+    "snapshot-forgets-configuration": 3,
     "term-not-persisted": 3,
-    "torn-writes": 65,
+    "torn-writes": 26,
     "truncate-on-stale-append": 7,
-    "vote-not-persisted": 3,
+    "vote-not-persisted": 6,
     "vote-without-log-check": 3,
 }
 """A seed that finds each planted bug. If it no longer does, one of the first ``SEARCHED`` must."""

@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import signal
-import socket
 import ssl
 import subprocess
 import sys
@@ -29,7 +28,7 @@ from raftkv.proxy.namespace import SHOW_ALL_KEYS
 from raftkvctl.__main__ import run
 from tests.conformance.api import runner
 from tests.kit.authority import Authority
-from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
+from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy, is_listening
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
 
@@ -53,12 +52,6 @@ class Proxy:
 
     def __exit__(self, *_: object) -> None:
         self.process.kill()
-
-
-def is_listening(url: str) -> bool:
-    host, port = url.rpartition("//")[2].split(":")
-    with socket.socket() as probe:
-        return probe.connect_ex((host, int(port))) == 0
 
 
 @pytest.fixture(scope="module")
@@ -367,7 +360,6 @@ def test_a_watch_and_a_lease_outlive_a_silent_member(cluster: Cluster, proxy: Pr
             name = next(one.name for one in direct.member_list() if one.member_id == serving)
         other, _, silent = sorted(cluster.members, key=lambda one: one.name == name)
         cluster.lead(other)
-        assert silent.process is not None
         with (
             KeptLease(client, 20) as lease,
             closing(Watch(client, b"s/", b"s0", client.put(b"s/k", b"before"))) as watch,
@@ -375,12 +367,12 @@ def test_a_watch_and_a_lease_outlive_a_silent_member(cluster: Cluster, proxy: Pr
         ):
             events = watch.events()
             assert next(events).kv.value == b"before"
-            silent.process.send_signal(signal.SIGSTOP)
+            silent.signal_all(signal.SIGSTOP)
             try:
                 direct.put(b"s/k", b"after")
                 assert pool.submit(next, events).result(30).kv.value == b"after"
                 assert client.lease_keep_alive(lease.lease_id) == 20
                 client.put(b"s/k", b"through the proxy", lease=lease.lease_id)
             finally:
-                silent.process.send_signal(signal.SIGCONT)
+                silent.signal_all(signal.SIGCONT)
     assert f"{silent.client_url} does not answer a ping" in proxy.process.log.read_text()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import resource
@@ -32,6 +33,8 @@ from kvclient import Client, KvClientError
 from kvclient.watches import WATCH_PATH, Cursor
 from raftkv.server.samples.recorder import INTERVAL_S
 from raftkvctl.__main__ import run
+from tests.fault_matrix.cell import staging
+from tests.fault_matrix.faults import FAULTS
 from tests.integration.daemon.replica.test_versions import unpack, upgrade
 from tests.integration.daemon.replication.test_standby import (
     standby_command,
@@ -94,6 +97,21 @@ def test_a_restart_is_told(tmp_path: Path, capsys: Output) -> None:
             6 * INTERVAL_S,
             "the sample after the restart tells",
         )
+
+
+def test_a_leaders_thin_uplink_is_named(tmp_path: Path, capsys: Output) -> None:
+    fault = FAULTS["overloaded-link"]
+    with staging(fault, "leader", tmp_path) as scene:
+
+        def is_named() -> bool:
+            found = diagnose(scene.cluster.endpoints, capsys, 600)
+            return any("m0" in one["what"] and "uplink" in one["what"] for one in found)
+
+        async def overload() -> None:
+            async with fault.strike(scene):
+                await asyncio.to_thread(wait_for, is_named, 6 * INTERVAL_S, "the diagnosis")
+
+        asyncio.run(overload())
 
 
 def test_a_refused_change_of_members_is_no_failed_write(tmp_path: Path) -> None:

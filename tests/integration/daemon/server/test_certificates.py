@@ -435,13 +435,15 @@ def test_a_refused_handshake_is_logged_once_with_its_reason(server: Server) -> N
     expired = server.clients.issue("late", begins=NOW - DAY, ends=NOW - HOUR)
     for _ in range(5):
         assert not server.is_served(expired)
+    wait_for(lambda: "has expired" in server.log(), WAIT_S, "the client port's line")
     port = int(server.process.peer_url.rpartition(":")[2])
     socket.create_connection(("127.0.0.1", port)).close()
     with socket.create_connection(("127.0.0.1", port)) as plain:
         plain.sendall(b"GET / HTTP/1.1\r\n\r\n")
         wait_for(lambda: "http request" in server.log(), WAIT_S, "the peer port's line")
     lines = re.findall(r"TLS handshake from 127.0.0.1:\d+ to (\S+) failed: (.*)", server.log())
-    assert lines == [
-        (server.process.client_url, "certificate verify failed: certificate has expired"),
-        (server.process.peer_url, "http request"),
-    ]
+    refused = server.process.client_url, "certificate verify failed: certificate has expired"
+    assert (
+        1 <= lines.count(refused) <= max(len(server.process.workers()), 1)
+    )  # once in each process
+    assert [one for one in lines if one != refused] == [(server.process.peer_url, "http request")]

@@ -10,6 +10,11 @@ from raftkv.server.settings.flag_values import ConfigError
 from raftkv.server.settings.workers_count import count_cores, read_workers_count
 
 
+@pytest.fixture(autouse=True)
+def _no_given_count(monkeypatch):
+    monkeypatch.delenv("PYTHON_CPU_COUNT")
+
+
 @pytest.mark.parametrize(
     ("text", "cores", "count"),
     [("auto", 1, 0), ("auto", 2, 0), ("auto", 3, 1), ("auto", 4, 2), ("auto", 32, 4), ("7", 2, 7)],
@@ -49,7 +54,6 @@ def test_python_cpu_count_overrides_the_cores(monkeypatch: pytest.MonkeyPatch) -
     ],
 )
 def test_quotas_of_nested_groups_and_of_version_1(tmp_path, monkeypatch, group, files, cores):
-    monkeypatch.delenv("PYTHON_CPU_COUNT", raising=False)
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16))
     for name, text in {**files, "groups": group}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
