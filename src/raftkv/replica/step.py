@@ -72,6 +72,7 @@ from raftkv.replica.members.levels import LEVEL, USUAL_LEVEL, find_level
 from raftkv.replica.members.membership import ChangeRefusal, encode_change
 from raftkv.replica.members.newcomers import Newcomers
 from raftkv.replica.members.transfers import Transfers
+from raftkv.replica.patience import Patience
 from raftkv.replica.proposals import PendingBatch, Proposals
 from raftkv.replica.reads import Reads
 from raftkv.replica.state.divergence import PATIENCE_ELECTIONS, SCRUBS_KEPT, Divergence
@@ -101,10 +102,10 @@ class Replica:
         "_is_tick",
         "_leadership",
         "_leases",
-        "_led_tick",
         "_level",
         "_levels",
         "_newcomers",
+        "_patience",
         "_proposals",
         "_reads",
         "_scrubs",
@@ -146,8 +147,6 @@ class Replica:
         self._levels: dict[MemberId, int] = {}
         """What the others said they understand."""
         self._tick = 0
-        self._led_tick = 0
-        """The last one at which a leader was known."""
         self._is_tick = False
         self.has_deferred = False
         """Whether the last step left something to be applied by one without inputs."""
@@ -173,6 +172,7 @@ class Replica:
             Scrubbed: self._take_scrubbed,
         }
         self._core = boot_core(settings, boot, RandomNumbers(seed))
+        self._patience = Patience(self._core.state)
         self._leadership = (NO_MEMBER, self._core.state.term)
         self._applier = Applier(
             self._core, machine, self._proposals, boot.incarnation, boot.applied_term, level
@@ -315,21 +315,15 @@ class Replica:
         self._is_tick = True
         self._tick += 1
         self._core.tick()
-        self._proposals.expire(self._tick - self._find_proposal_ticks())
+        patience = self._patience
+        patience.tick()
+        self._proposals.expire(self._tick - patience.for_proposals)
         self._forwarding.tick()
-        state, settings = self._core.state, self._settings
-        if state.leader_id != NO_MEMBER:
-            self._led_tick = self._tick
-        soon = self._tick - 2 * settings.election_ticks
-        late = min(soon, self._tick - settings.proposal_ticks)
-        # Questions wait as long as writes do: for a long message, or for a leader to be replaced.
-        confirmed_tick = late if state.congested_ticks else soon
-        is_led = self._tick - self._led_tick <= settings.election_ticks
-        asked_tick = late if is_led else confirmed_tick
-        expired = self._reads.expire(asked_tick, confirmed_tick)
+        oldest_tick = self._tick - patience.for_questions
+        expired = self._reads.expire(oldest_tick, self._tick - patience.for_entries)
         if self._leases.rounds_count:
             expired = self._drop_rounds(expired)
-        expired += self._leases.expire(asked_tick)
+        expired += self._leases.expire(oldest_tick)
         self._follow_leadership()
         self._compare_states()
         self._tend_membership()
@@ -341,12 +335,6 @@ class Replica:
         failed = self._transfers.expire(self._tick)
         if failed:
             self._turn_away(failed, Rejection.TRANSFER_FAILED)
-
-    def _find_proposal_ticks(self) -> int:
-        """Writes that only wait for disks outlast a stall. Others should go elsewhere sooner."""
-        state, settings = self._core.state, self._settings
-        is_committing = state.leader_id != NO_MEMBER and state.log.applied < state.log.last
-        return settings.proposal_ticks + (2 * settings.election_ticks if is_committing else 0)
 
     def _take_peer_message(self, received: PeerMessage) -> None:
         message = received.message

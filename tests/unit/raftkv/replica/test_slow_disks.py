@@ -114,10 +114,25 @@ def test_a_change_of_voters_relies_on_no_hung_disk(size, hung, text, is_safe):
         assert f"1 finishes {text}" in cluster.run(f"release {hung}") + change(cluster, text)
 
 
-def test_a_read_outlasts_the_replacement_of_a_deaf_leader():
+def wait_unheard(cluster, ticks, *links):
+    drops = "".join(f"drop {link}\n" for link in links)
+    step = f"{drops}deliver\n{drops}sync 1\nsync 2\nsync 3\n"
+    return cluster.run(("tick 1\ntick 2\ntick 3\n" + step * 3) * ticks)
+
+
+@pytest.mark.parametrize("phase", range(10))
+def test_a_read_outlasts_the_replacement_of_a_deaf_leader(phase):
     cluster = start()
-    story = cluster.run("read 2 r")
-    while views(cluster, 2).term == 2:
-        story += cluster.run("tick 1\ntick 2\ntick 3\n" + "drop 2>1\ndrop 3>1\ndeliver\n" * 2)
-        cluster.run("".join(f"sync {one}\n" for one in (2, 3)))
-    assert "2 finishes read r" in story + wait(cluster, 20)
+    wait(cluster, 60 + phase)
+    cluster.run("read 2 r")
+    assert "2 finishes read r" in wait_unheard(cluster, 50, "2>1", "3>1")
+
+
+@pytest.mark.parametrize(
+    ("links", "ticks"), [(["2>1", "2>3"], 25), (["1>2", "3>2"], 32)], ids=["mute", "deaf"]
+)
+def test_a_read_at_a_member_that_is_cut_off_fails_soon(links, ticks):
+    cluster = start()
+    wait(cluster, 60)
+    cluster.run("read 2 r")
+    assert "2 rejects read r" in wait_unheard(cluster, ticks, *links)
