@@ -27,8 +27,17 @@ from kvbackup import saving
 from kvbackup.archiver import uploading
 from kvbackup.archiver.report import SPOOL, read_uploaded
 from kvbackup.errors import BackupError, RetiredKeyError
-from kvbackup.repository import inventory, latest, layout, order, ownership
-from kvbackup.repository import repository as repository_module
+from kvbackup.repository import (
+    forks,
+    inventory,
+    latest,
+    layout,
+    order,
+    ownership,
+    pruning,
+    reading,
+    writing,
+)
 from kvbackup.repository.histories import make_branch, name_history
 from kvbackup.repository.planning import Point
 from kvbackup.repository.repository import Repository
@@ -428,7 +437,7 @@ class Site:
 def play(name, steps):
     store = Store()
     with tempfile.TemporaryDirectory() as home, pytest.MonkeyPatch.context() as patch:
-        for module in (saving, repository_module, uploading):
+        for module in (saving, forks, pruning, reading, writing, uploading):
             patch.setattr(module, "time", SimpleNamespace(time=lambda: store.now_s))
         patch.setattr(repositories, "locate", lambda url: Location(store, "", url))
         sites = [Site(store, "etcd", Path(home, "0")), Site(store, name, Path(home, "1"))]
@@ -448,6 +457,7 @@ def _borders(monkeypatch):
     monkeypatch.setattr(live_rows, "BUFFER_BYTES", 500)
     monkeypatch.setattr(os, "fsync", lambda _: None)
     monkeypatch.setattr(repositories, "raise_signals", lambda: None)
+    monkeypatch.setattr(forks, "read_part", lambda _: SimpleNamespace(timeline=1))
     monkeypatch.setattr(saving, "_look", lambda site: (site.life.cluster_id, site.life.revision))
 
 
@@ -492,7 +502,7 @@ BUGS = {
         MIXED_UP,
     ),
     "other clusters expire": (
-        repository_module,
+        pruning,
         "select_needed",
         lambda *_: set(),
         "against a promise",

@@ -54,6 +54,8 @@ class StandbyStatusResponse(Message):
     """Whether a planned promotion is under way."""
     write_obstacle: str = of(12, "string")
     """From any member: why it refuses writes as a primary, or would. A standby follows all the same."""
+    timeline: int = of(13, "uint64")
+    """1, and one more after each forced start. Releases before 0.6 do not say."""
 
 
 @changeable

@@ -7,7 +7,7 @@ that, the changes wait in the cluster's own history.
 Each history has its folder, in the spool and in the repository, and the options name the current one. So
 changes that are uploaded long after a rebuild go to the history that they were made in. A cluster may also
 leave its history without a rebuild, as when its disks are rolled back. The archiver then takes no more
-changes, and reports that it needs another branch.
+changes, and reports that it needs another branch. It does the same when another writer has begun one.
 """
 
 import contextlib
@@ -27,6 +27,7 @@ from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentError, Span, decode_segment, name_segment
 from etcdwire.data_classes import frozen
 from etcdwire.messages import RangeRequest
+from kvbackup.archiver import spool
 from kvbackup.archiver.report import (
     END,
     REPORT,
@@ -37,8 +38,10 @@ from kvbackup.archiver.report import (
     read_uploaded,
 )
 from kvbackup.errors import BackupError, ColdError, RetiredKeyError
+from kvbackup.repository.branch_points import Start
 from kvbackup.repository.catalogue import Present, Restorable
-from kvbackup.repository.histories import name_history
+from kvbackup.repository.forks import record_losses
+from kvbackup.repository.histories import name_history, read_cluster
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention
 from kvbackup.storage.encrypted import is_encrypted
@@ -99,6 +102,8 @@ class ArchiverOptions:
     """Another cluster may get the address of a lost member. 0 for whichever answers."""
     shares_disk: bool = True
     """Whether a member may need the spool's disk."""
+    branch_of: int = 0
+    """The cluster that the branch is of: any other one gets its latest. 0 if it is for all."""
 
 
 class Archiver:
@@ -137,6 +142,8 @@ class Archiver:
         """The history whose changes are taken, and since which revision none is missing."""
         self.cluster_id = options.cluster_id
         """Of the cluster that answered last."""
+        self.later_branch = ""
+        """One that another writer has begun, if that has ended this archiver's."""
         self._claimed = ""
         """The history that the repository has been told is current."""
         self._retired_at = 0
@@ -154,6 +161,11 @@ class Archiver:
         self._is_stuck = False
         """Whether taking changes has failed, and has not caught up since: to begin again is no cure."""
         self._is_broken = False
+
+    @property
+    def options(self) -> ArchiverOptions:
+        """With the branch of the cluster that answered last."""
+        return self._options
 
     @property
     def _has_ended(self) -> bool:
@@ -211,6 +223,7 @@ class Archiver:
         while not self._is_over.is_set():
             self._has_news.clear()
             try:
+                self._notice_later_history()
                 self._upload()
                 self._maintain()
             except RetiredKeyError:
@@ -231,12 +244,21 @@ class Archiver:
                 return
             self._has_news.wait(PAUSE_S if self._report.problem else PAUSE_MAX_S)
 
+    def _notice_later_history(self) -> None:
+        history = self._begin_at[0]
+        if history and not self._has_ended and (later := self._repository.find_later(history)):
+            self._give_way(later.partition("-")[2])
+
+    def _give_way(self, branch: str) -> None:
+        self.later_branch = branch
+        self._end_branch("the bucket has a later history of this cluster")
+
     def _upload(self) -> None:
         """Copy all that is new here into the repository."""
         (revision, kept_s), first = self._kept, self._begin_at[1]
         self._repository.demand_current_key()
         for folder in sorted((self._home / SPOOL).glob("*")):
-            waiting = _list_waiting(folder)
+            waiting = spool.list_waiting(folder)
             if waiting and self._has_other_changes(folder, waiting):
                 self._give_up(folder, waiting[0].first)
                 continue
@@ -301,7 +323,7 @@ class Archiver:
 
         Those of an earlier process stay as they are: they may have the key of an earlier snapshot.
         """
-        end = _read_end(folder)
+        end = spool.read_end(folder)
         spans = [span for span in list_spans(folder) if span.last <= end]
         paths = [folder / name_segment(*span) for span in spans]
         is_due = len(paths) >= JOINED or sum(path.stat().st_size for path in paths) >= JOINED_BYTES
@@ -332,15 +354,30 @@ class Archiver:
             )
         ):
             return
-        if not self._repository.begin(history):
-            self._end_branch("the bucket has a later history of this cluster")
+        if not self._repository.begin(history, Start(first - 1)):
+            self._give_way(self._repository.find_branch(int(read_cluster(history), 16)))
             return
+        if self._following is not None:
+            self._record_losses(history)
         for folder in folders:
-            if folder.name != history and not _list_waiting(folder):
+            if folder.name != history and not spool.list_waiting(folder):
                 shutil.rmtree(folder)
         self._pruning_problem = self._prune(history)
         is_well = self._check_base(history, first) and not self._pruning_problem
         self._cared_for, self._care_s = begin_at, now_s + (CARE_S if is_well else LACKING_S)
+
+    def _record_losses(self, history: str) -> None:
+        """A failure delays no upload: the next snapshot records them too."""
+
+        def look() -> int:
+            cluster_id, found, _ = look_at_any(client)
+            return found.revision if f"{cluster_id:x}" == read_cluster(history) else 0
+
+        with (
+            contextlib.suppress(KvClientError, BackupError),
+            self._connect(self._options.urls) as client,
+        ):
+            record_losses(self._repository, history, look, client)
 
     def _prune(self, history: str) -> str:
         """Delete expired segments. A refusal is returned, so that it delays no upload."""
@@ -470,6 +507,10 @@ class Archiver:
 
     def _begin(self, client: Client, cluster_id: int, look: Look) -> Following:
         """Go on where the repository and this machine end. A restored cluster is another one."""
+        if self._options.branch_of not in (0, cluster_id):
+            branch = self._repository.find_branch(cluster_id)
+            self._options = replace(self._options, branch=branch, branch_of=cluster_id)
+            self._begin_at = ("", 0)
         history = name_history(cluster_id, self._options.branch)
         folder = self._home / SPOOL / history
         end = self._find_end(client, folder)
@@ -512,13 +553,14 @@ class Archiver:
         Raises:
             BackupError: only the repository knows, and it does not answer.
         """
-        own = max(find_end(_list_spans(folder)), _read_end(folder))
+        own = max(find_end(spool.list_all(folder)), spool.read_end(folder))
         try:
             if end := max(own, find_end(self._repository.list_segments(folder.name))):
                 return end
             # A leader may have died before its first segment, and after a snapshot.
             revisions = (one.base.revision for one in self._list_continued(folder.name))
-            return _overlap(client, max(revisions, default=0))
+            saved = max(revisions, default=0)  # that snapshot's upload may be slow, or have failed
+            return _overlap(client, saved or self._repository.find_start(folder.name))
         except BackupError:
             if not own:
                 raise
@@ -530,7 +572,7 @@ class Archiver:
         Raises:
             BackupError: only the repository has them, and it does not answer.
         """
-        names = [name_segment(*span) for span in _list_spans(folder) if span.last == end]
+        names = [name_segment(*span) for span in spool.list_all(folder) if span.last == end]
         for name in (*names, NEWEST):
             with contextlib.suppress(SegmentError, FileNotFoundError):
                 segment = decode_segment((folder / name).read_bytes())
@@ -578,19 +620,3 @@ def _split(paths: list[Path]) -> Iterator[list[Path]]:
             yield some
             some, size = [], 0
     yield some
-
-
-def _list_spans(folder: Path) -> list[Span]:
-    return list_spans(folder) if folder.exists() else []
-
-
-def _read_end(folder: Path) -> int:
-    """The last revision that went from a folder to the repository."""
-    mark = folder / END
-    return int(mark.read_text()) if mark.exists() else 0
-
-
-def _list_waiting(folder: Path) -> list[Span]:
-    """The segments of a folder that are still to go to the repository."""
-    end = _read_end(folder)
-    return [span for span in list_spans(folder) if span.last > end]

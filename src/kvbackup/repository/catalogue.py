@@ -65,6 +65,10 @@ class Restorable:
     """Whether it is of a former cluster, whose revisions the present one may have again."""
     order: Order = field(default=NO_ORDER, compare=False, repr=False)
     """Of the whole repository, when this was listed."""
+    borrowed: Mapping[Span, str] = field(default_factory=dict)
+    """Those of the segments that are in other histories; see ``accounting``."""
+    merged: frozenset[str] = frozenset()
+    """The histories that it borrows from, or that only a guess separates from it."""
 
     @property
     def last_revision(self) -> int:

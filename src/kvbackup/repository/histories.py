@@ -79,6 +79,20 @@ def find_root(name: str, known: Collection[str]) -> str:
     return [name, *list_shared(name, known)][-1].partition(".")[0]
 
 
+def is_before(name: str, later: str) -> bool:
+    """Whether two histories are of one cluster, and the first began earlier."""
+    own = parse_history(name)
+    return own is not None and bool(_list_later(own, [later]))
+
+
+def has_branch_point(name: str, known: Collection[str]) -> bool:
+    """Whether the names alone say that a history's changes end with a rebuild."""
+    own = parse_history(name)
+    return own is not None and bool(
+        own.aside_s or any(one.shared for one in _list_later(own, known))
+    )
+
+
 def find_end_s(name: str, known: Collection[str]) -> int:
     """Return by when the cluster went on with another history; 0 if it has not.
 

@@ -4,7 +4,7 @@
     scheduled/etcd-snapshot-TIME.tar.gz   and daily/, triggered/: see ``Kind``
     changes/HISTORY/FIRST-LAST.changes    a segment; see ``histories``
     changes/HISTORY/begun                 makes a history known that has no segments yet
-    changes/writers/                      the current cluster and key; see ``writers``
+    changes/writers/                      the current cluster, key and history; see ``writers``
 
 Encrypted objects have the suffix ``.enc``. A snapshot's ID is its whole name in the storage. Its metadata
 says where in which history it was taken. No object is ever moved.

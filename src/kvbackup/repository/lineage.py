@@ -2,7 +2,8 @@
 
 After ``--force-new-cluster``, the survivor and the former majority have one ID and use the same
 revisions. A compaction removes the keys that would tell them apart, so each snapshot records its Raft
-term and voters. A doubt counts as a fork: that only keeps one more snapshot.
+term and voters. `raftkvd` states its timeline by the term (ADR 11). For other members, only this module
+guesses from the voters. A wrong guess costs one more snapshot, and no change: see ``accounting``.
 """
 
 import re
@@ -18,6 +19,8 @@ class Lineage(NamedTuple):
 
     term: int
     voters: frozenset[int]
+    states_timeline: bool = False
+    """Whether the member promises that a forced start shows in its term. It is not stored."""
 
 
 def format_lineage(lineage: Lineage) -> str:
@@ -30,14 +33,22 @@ def parse_lineage(text: str) -> Lineage | None:
     return None
 
 
+def is_other_timeline(saved: Lineage | None, present: Lineage) -> bool:
+    """Whether the term proves a fork: it has gone back, or a forced start has raised it."""
+    return saved is not None and not 0 <= present.term - saved.term <= TERMS_MAX
+
+
 def is_fork(saved: Lineage | None, present: Lineage, *, has_archived_keys: bool) -> bool:
     """Whether a cluster may lack writes of its latest snapshot.
 
     ``has_archived_keys``: it is known to have the archive's last change, which is not before the snapshot.
     """
-    if saved is None:
+    if is_other_timeline(saved, present):
+        return True
+    if saved is None or has_archived_keys:
         return False
     common = saved.voters & present.voters
-    has_majority = 2 * len(common) > max(len(saved.voters), len(present.voters))
-    may_be_forced = not has_majority or present.term - saved.term > TERMS_MAX
-    return present.term < saved.term or (may_be_forced and not has_archived_keys)
+    if present.states_timeline:
+        # Two survivors that were forced one after the other have the same jump, and no member in common.
+        return present.term > TERMS_MAX and not common
+    return 2 * len(common) <= max(len(saved.voters), len(present.voters))

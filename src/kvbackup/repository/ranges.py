@@ -4,14 +4,14 @@ from kvbackup.errors import BackupError
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
 from kvbackup.repository.latest import choose_latest
 from kvbackup.repository.planning import list_distinct
-from kvbackup.repository.repository import Repository
+from kvbackup.repository.reading import Reader
 from kvbackup.repository.restoring import Restorer
 from kvbackup.repository.retention import Retention
 from kvclient.archive.times import format_time
 
 
 def describe_ranges(
-    repository: Repository, retention: Retention, present: Present = UNKNOWN
+    repository: Reader, retention: Retention, present: Present = UNKNOWN
 ) -> list[str]:
     """Return a line for each range, the newest first, and then one for each gap of a rebuild."""
     continued = repository.list_continued(retention, present=present)
@@ -26,9 +26,7 @@ def describe_ranges(
     return [*lines, *dict.fromkeys(text.format(gap.after, gap.until) for gap in gaps)]
 
 
-def describe_latest(
-    repository: Repository, retention: Retention, present: Present = UNKNOWN
-) -> str:
+def describe_latest(repository: Reader, retention: Retention, present: Present = UNKNOWN) -> str:
     """Return the revision and the time of the latest state, or why it cannot be restored."""
     try:
         found = choose_latest(
@@ -46,7 +44,7 @@ def describe_latest(
     return f"{format_time(end.last_second)} (revision {end.last})"
 
 
-def _describe(repository: Repository, found: list[Restorable]) -> list[str]:
+def _describe(repository: Reader, found: list[Restorable]) -> list[str]:
     """Say how far the key leads from snapshots with the same end. ``found`` has the oldest first."""
     lines: list[str] = []
     problem, reached, key = "", 0, repository.terms.key
@@ -65,7 +63,7 @@ def _describe(repository: Repository, found: list[Restorable]) -> list[str]:
     return lines or [f"not with this {key}: from {found[0].base.made_at} on"]
 
 
-def _describe_part(repository: Repository, one: Restorable, rest: str) -> str:
+def _describe_part(repository: Reader, one: Restorable, rest: str) -> str:
     end, terms = repository.read_end(one), repository.terms
     named = terms.snapshot.format(one.base.snapshot_id)
     how = f", from before a {one.reuse}: {terms.revision} needs {named}" if one.reuse else ""

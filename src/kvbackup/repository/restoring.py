@@ -20,12 +20,13 @@ from etcdwire.changes.segments import (
 )
 from kvbackup.errors import BackupError, BeyondEndError, UnreadableError
 from kvbackup.repository import planning
+from kvbackup.repository.accounting import Account
 from kvbackup.repository.bases import Base
-from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
+from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable, gather_segments
 from kvbackup.repository.histories import list_shared, read_cluster
 from kvbackup.repository.latest import choose_latest
 from kvbackup.repository.planning import Gap, Point
-from kvbackup.repository.repository import NEWEST, Repository, shorten
+from kvbackup.repository.reading import NEWEST, Reader, shorten
 from kvbackup.repository.retention import Retention
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.errors import ArchiveError
@@ -41,9 +42,7 @@ def _create(path: Path) -> IO[bytes]:
 class Restorer:
     """Reads a repository for a restore. Methods raise ``BackupError``."""
 
-    def __init__(
-        self, repository: Repository, create: Callable[[Path], IO[bytes]] = _create
-    ) -> None:
+    def __init__(self, repository: Reader, create: Callable[[Path], IO[bytes]] = _create) -> None:
         """``create`` opens the files that are downloaded. It may limit their size."""
         self._repository = repository
         self._terms = repository.terms
@@ -174,6 +173,13 @@ class Restorer:
         return max(times, default="")
 
     def _choose_for_revision(self, continued: Sequence[Restorable], point: Point) -> Restorable:
+        named = [one for one in continued if point.snapshot_id in ("", one.base.snapshot_id)]
+        if named and not point.second:
+            last = planning.choose_latest(named, self._terms)
+            if last.last_revision < point.revision:
+                longer = Account(self._repository, last).extend()
+                if point.revision <= longer.last_revision:
+                    continued = [longer if one is last else one for one in continued]
         try:
             return planning.list_candidates(continued, point, self._terms)[0]
         except BackupError as error:
@@ -343,7 +349,7 @@ class Restorer:
         reached = 0
         unusable: dict[str, str] = {}
         while True:
-            segments = self._repository.list_segments(found.history)
+            segments = self._list_segments(found)
             usable = {span: name for span, name in segments.items() if name not in unusable}
             chain = find_chain(usable, max(found.base.revision, reached))
             lasts = {segments[span]: span.last for span in chain}
@@ -372,7 +378,7 @@ class Restorer:
             except UnreadableError as error:
                 unusable[error.name] = str(error)
             except BackupError:
-                if lasts.keys() <= set(self._repository.list_segments(found.history).values()):
+                if lasts.keys() <= set(self._list_segments(found).values()):
                     raise
         end = max(found.base.revision, reached)
         if after := min((span for span in segments if span.last > end), default=None):
@@ -380,6 +386,13 @@ class Restorer:
             lack = f"the bucket lacks revisions {end + 1} to {after.first - 1} ({missing})"
             if revision or second or segments[after] in unusable:
                 raise self._end_at(found.base, reached, unusable.get(segments[after], lack))
+
+    def _list_segments(self, found: Restorable) -> dict[Span, str]:
+        """Return a history's segments as they are now, with the borrowed ones that still exist."""
+        folders = self._repository.list_folders()
+        stored = {name for one in found.merged for name in folders.get(one, {}).values()}
+        borrowed = {span: name for span, name in found.borrowed.items() if name in stored}
+        return borrowed | gather_segments(found.history, folders)
 
     def _keep(self, folder: Path, segment: Segment, data: bytes) -> None:
         with self._create(

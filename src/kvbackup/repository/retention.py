@@ -7,14 +7,14 @@ they cannot shorten the range that can be restored.
 
 import math
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
 from etcdwire.data_classes import frozen
 from kvbackup.repository.bases import Base
 from kvbackup.repository.catalogue import Folders, may_need
-from kvbackup.repository.histories import find_end_s, find_root
+from kvbackup.repository.histories import find_end_s, find_root, has_branch_point, is_before
 from kvbackup.repository.layout import Dated, Kind, is_dated, parse_dated, read_second
 
 DAY_S: Final = 86_400
@@ -172,12 +172,24 @@ def select_needed(
     return needed
 
 
-def list_expired_segments(bases: Sequence[Base], folders: Folders, present: str) -> list[str]:
+def list_expired_segments(
+    bases: Sequence[Base], folders: Folders, present: str, abandoned: Collection[str] = ()
+) -> list[str]:
     """Return the segments that no base needs. The present history keeps all while it has no base."""
+
+    def may_be_same(earlier: str, later: str) -> bool:
+        """Whether a restore may borrow the changes of one for the other; see ``accounting``."""
+        has_ended = earlier in abandoned or has_branch_point(earlier, folders)
+        return is_before(earlier, later) and not has_ended
+
     expired: list[str] = []
     for history, segments in folders.items():
-        needed = (base.revision for base in bases if may_need(base, history, folders))
-        first = min(needed, default=0 if history == present else math.inf)
+        needed = [base.revision for base in bases if may_need(base, history, folders)]
+        if not needed:
+            needed = [base.revision for base in bases if may_be_same(base.history, history)]
+            needed += [0] if history == present else []
+        needed += (base.revision for base in bases if may_be_same(history, base.history))
+        first = min(needed, default=math.inf)
         expired += (name for span, name in segments.items() if span.last < first)
     return expired
 

@@ -4,8 +4,9 @@
 |---|---|---|
 | `order` | JSON: each history with its last revision, the latest first | from the second cluster on |
 | `key` | the version, encrypted with the current key if there is one | once `raftkvctl` has used a key |
+| others | see ``branch_points`` | from the second history on |
 
-Releases before 0.5 ignore both. No restore depends on them: a record that is missing, damaged or of an
+Releases before 0.5 ignore them. No restore depends on them: a record that is missing, damaged or of an
 unknown version counts as absent.
 """
 
@@ -17,6 +18,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvbackup.errors import ColdError, DeniedError
+from kvbackup.repository.branch_points import BranchPoints, parse_branch_points
 from kvbackup.repository.layout import CHANGES, WRITERS, join
 from kvbackup.storage import encryption
 from kvbackup.storage.interface import Storage
@@ -54,6 +56,15 @@ class WriterRecords:
     def write_order(self, ends: Mapping[str, int]) -> None:
         record = {"version": VERSION, "histories": list(ends.items())}
         self._storage.write(f"{self._folder}/order", json.dumps(record).encode())
+
+    def read_branch_points(self) -> BranchPoints:
+        names = []
+        with suppress(DeniedError):
+            names = [one.name for one in self._storage.list_objects(self._folder)]
+        return parse_branch_points(names, self._folder)
+
+    def write_point(self, name: str) -> None:
+        self._storage.write(f"{self._folder}/{name}", _PLAIN)
 
     def compare_key(self) -> KeyState:
         data = self._read("key")

@@ -16,12 +16,17 @@ from kvbackup import snapshot_files
 from kvbackup.errors import BackupError, Terms
 from kvbackup.progress import Meter
 from kvbackup.repository import layout
-from kvbackup.repository.latest import demand_current, describe_omitted, list_doubts
+from kvbackup.repository.latest import (
+    demand_current,
+    describe_borrowed,
+    describe_omitted,
+    list_doubts,
+)
 from kvbackup.repository.ownership import find_repository, list_repositories
 from kvbackup.repository.planning import Point, needs_changes
+from kvbackup.repository.reading import WIDEST, Reader
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.restoring import Restorer
-from kvbackup.repository.retention import Retention
 from kvbackup.storage.encrypted import KEY_LENGTH_MIN
 from kvbackup.storage.folder import FolderStorage
 from kvbackup.storage.urls import Location, open_url
@@ -32,8 +37,7 @@ from raftkv.snapshot.copies import seal_copy
 from raftkvctl.keys.running import raise_signals
 from raftkvctl.options import UsageError
 
-CATALOGUED: Final = Retention(1000)
-"""The most that the charm keeps. A repository does not record its retention."""
+CATALOGUED: Final = WIDEST
 TERMS: Final = Terms(
     set_key="name the file with its key in --encryption-key-file",
     listing="raftkvctl snapshot list",
@@ -58,6 +62,16 @@ class Backup(NamedTuple):
     scratch: Path
     name: str
     """Of the snapshot, for messages."""
+
+
+class _Download(NamedTuple):
+    """A snapshot that was fetched."""
+
+    name: str
+    parts: Generator[Part, None, None] | None = None
+    """The changes after it, if any are needed."""
+    advice: str = ""
+    """What to do if they do not continue it."""
 
 
 def say(line: str) -> None:
@@ -106,11 +120,11 @@ def locate(url: str) -> Location:
     return open_url(url, os.environ, TERMS)
 
 
-def open_folder(location: Location, folder: str, keys: Sequence[str]) -> Repository:
+def open_folder(location: Location, folder: str, keys: Sequence[str]) -> Reader:
     """Return a repository to read."""
     add_key = f"{TERMS.set_key}, or add it with --old-key-file"
     terms = replace(_choose_terms(location), add_key=add_key)
-    return Repository(location.storage, folder, "", terms, Meter(say), keys)
+    return Reader(location.storage, folder, "", terms, Meter(say), keys)
 
 
 def _choose_terms(location: Location) -> Terms:
@@ -166,9 +180,9 @@ def open_backup(
         scratch = Path(directory)
         packed = scratch / "packed"
         if isinstance(source, str):
-            name, parts = _download(locate(source), point, keys, packed, verifies=verifies)
+            name, parts, advice = _download(locate(source), point, keys, packed, verifies=verifies)
         else:
-            name, parts = str(source), None
+            name, parts, advice = _Download(str(source))
             packed = _decrypt(source, keys, packed)
         continuation = StreamedChanges(stack.enter_context(closing(parts))) if parts else None
         database = scratch / snapshot_files.DATABASE
@@ -185,7 +199,7 @@ def open_backup(
             text = str(error)
             for path in (database, scratch / "packed"):
                 text = text.replace(str(path), name)
-            error.args = (text,)
+            error.args = (f"{text}; {advice}" if advice else text,)
             raise
         if continuation and continuation.is_unchecked:
             say(
@@ -219,7 +233,7 @@ def _decrypt(source: Path, keys: Sequence[str], target: Path) -> Path:
     """Return a snapshot file, or a decrypted copy."""
     if not snapshot_files.is_encrypted_file(source):
         return source
-    repository = Repository(FolderStorage(Path()), "", "", TERMS, Meter(say), keys)
+    repository = Reader(FolderStorage(Path()), "", "", TERMS, Meter(say), keys)
     Restorer(repository).fetch_snapshot(str(source), target)
     return target
 
@@ -250,8 +264,8 @@ def _find_folder(location: Location) -> str:
 
 def _download(
     location: Location, point: Point, keys: Sequence[str], packed: Path, *, verifies: bool
-) -> tuple[str, Generator[Part, None, None] | None]:
-    """Download the snapshot for a point. Return its URL, and the changes after it if any are needed."""
+) -> _Download:
+    """Download the snapshot for a point."""
     if layout.is_snapshot(location.name):
         point = replace(point, snapshot_id=location.name)
     folder = _find_folder(location)
@@ -263,7 +277,7 @@ def _download(
             omitted := describe_omitted(repository, alone, location.root + folder)
         ):
             say(f"Warning: {omitted}")
-        return location.root + alone, None
+        return _Download(location.root + alone)
     chosen = restorer.choose(point, CATALOGUED)
     if verifies and point == Point():
         demand_current(repository, chosen)
@@ -277,6 +291,5 @@ def _download(
     for doubt in list_doubts(repository, chosen, CATALOGUED) if point == Point() else ():
         say(f"Warning: {doubt}")
     restorer.fetch_snapshot(chosen.base.snapshot_id, packed)
-    return url, restorer.stream(chosen, point, packed.parent) if needs_changes(
-        chosen, point
-    ) else None
+    parts = restorer.stream(chosen, point, packed.parent) if needs_changes(chosen, point) else None
+    return _Download(url, parts, describe_borrowed(repository, chosen))

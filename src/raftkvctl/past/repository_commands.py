@@ -5,18 +5,21 @@ from __future__ import annotations
 import argparse
 import tempfile
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from kvbackup.archiver.report import read_report
+from kvbackup.archiver.report import SPOOL, read_report
+from kvbackup.archiver.spool import hand_over
 from kvbackup.archiver.uploading import Archiver, ArchiverOptions
 from kvbackup.errors import BackupError
+from kvbackup.repository.histories import name_history
 from kvbackup.repository.ranges import describe_ranges
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention, parse_window
 from kvbackup.saving import save_snapshot
-from kvclient import Client, Unavailable
-from kvclient.archive.errors import DivergedError
+from kvclient import Client, KvClientError, Unavailable
+from kvclient.archive.errors import ArchiveError, DivergedError
 from kvclient.archive.following import NAMESPACE, look_at_any
 from kvclient.archive.proxies import has_namespace
 from raftkvctl import printing
@@ -106,7 +109,11 @@ def archive(
             raise UsageError(NAMESPACE)
     repository.adopt_key(is_new=arguments.new_key)
     wanted = ArchiverOptions(
-        options.endpoints, age_s, branch=repository.find_branch(cluster_id), shares_disk=False
+        options.endpoints,
+        age_s,
+        branch=repository.find_branch(cluster_id),
+        shares_disk=False,
+        branch_of=cluster_id,
     )
     with tempfile.TemporaryDirectory(prefix="raftkvctl-") as home:
         supervisor = _Supervisor(options, repository, Path(home), show)
@@ -141,11 +148,17 @@ class _Supervisor:
     def run(self, wanted: ArchiverOptions) -> None:
         while True:
             self._archiver = archiver = self._make(wanted)
-            if self._is_stopped or not archiver.run() or self._is_stopped:
+            is_over = self._is_stopped or not archiver.run() or self._is_stopped
+            wanted = archiver.options
+            if is_over:
                 break
             say("The cluster has left its history: beginning another one")
-            branch = self._repository.choose_next_branch(archiver.cluster_id, wanted.branch)
-            wanted = replace(wanted, branch=branch)
+            branch = archiver.later_branch or self._repository.choose_next_branch(
+                wanted.branch_of, wanted.branch
+            )
+            wanted = self._switch(wanted, branch)
+        if later := self._repository.find_later(name_history(wanted.branch_of, wanted.branch)):
+            wanted = self._switch(wanted, later.partition("-")[2])
         self._make(replace(wanted, collects=False)).flush()
         if self._is_stopped:
             self._archiver = self._make(wanted)
@@ -160,6 +173,13 @@ class _Supervisor:
                     "the cluster has left its history, and its last changes are not archived: save a snapshot"
                 ) from error
 
+    def _switch(self, ended: ArchiverOptions, branch: str) -> ArchiverOptions:
+        folder = self._home / SPOOL / name_history(ended.branch_of, ended.branch)
+        # After a failure the changes go to the ended history, where a restore accounts for them.
+        with suppress(KvClientError, ArchiveError, OSError), self._connect(ended.urls) as client:
+            hand_over(client, self._repository, folder, name_history(ended.branch_of, branch))
+        return replace(ended, branch=branch)
+
     def _make(self, wanted: ArchiverOptions) -> Archiver:
         def show(second: int) -> None:
             first, last = self._archiver.archived if self._archiver else (0, 0)
@@ -167,7 +187,7 @@ class _Supervisor:
 
         def wake() -> None:
             report = read_report(self._home)
-            if report.ended_branch == wanted.branch:
+            if report.ended_branch == archiver.options.branch:
                 archiver.stop()
             elif report.requested_s and not self._has_asked:
                 say(

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdwire.changes.segments import name_segment
-from kvbackup.repository import repository as repository_module
+from kvbackup.repository import reading
 from kvbackup.repository.layout import Kind, format_place, name_snapshot, read_second
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import DAY_S, Retention, list_expired_snapshots, parse_window
@@ -63,7 +63,7 @@ def test_no_revision_within_the_window_is_lost(seed, monkeypatch):
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
     chance, store, clock = random.Random(seed), FakeStore(), SimpleNamespace(now_s=0)
     clock.time = lambda: clock.now_s
-    monkeypatch.setattr(repository_module, "time", clock)
+    monkeypatch.setattr(reading, "time", clock)
     retention = Retention(chance.randint(1, 4), chance.randint(1, 6) * DAY_S)
     keys, restorable, has_base = ["the first key"], {}, False
     for step in range(1, 60):

@@ -23,7 +23,7 @@ from etcd_charm.workload.interfaces import Workload
 from kvbackup.errors import BackupError
 from kvbackup.progress import Meter
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
-from kvbackup.repository.latest import list_doubts
+from kvbackup.repository.latest import describe_borrowed, list_doubts
 from kvbackup.repository.order import rearrange
 from kvbackup.repository.ownership import find_repository, list_repositories, list_snapshots
 from kvbackup.repository.planning import Point, needs_changes
@@ -181,9 +181,9 @@ class Past:
                     later = self._workload.archive.replay_changes(source, parts, compacts=compacts)
             except (BackupError, NeedsOperator) as error:
                 advice = _list_advice(chosen, point, self._read_context(repository)[1])
-                raise BackupError(
-                    "; ".join((str(error).replace(f"{folder}/", ""), *advice))
-                ) from error
+                texts = (str(error).replace(f"{folder}/", ""), *advice)
+                choice = describe_borrowed(repository, chosen)
+                raise BackupError("; ".join(filter(None, (*texts, choice)))) from error
             warning = UNCHECKED.format(chosen.base.snapshot_id) if later.is_unchecked else ""
             yield Fetched(later.snapshot, later.revision, warning)
 

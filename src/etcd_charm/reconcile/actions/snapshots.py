@@ -38,7 +38,7 @@ from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import (
     keep_archiver,
 )
-from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
+from etcd_charm.reconcile.relations.branches import begin_branch, read_branch, read_present
 from etcd_charm.reconcile.relations.drills import read_drill
 from etcd_charm.workload.backups.snapshots import AUTOMATIC, describe_new_folder
 from etcd_charm.workload.engines.interface import (
@@ -48,6 +48,7 @@ from etcd_charm.workload.engines.interface import (
 from etcd_charm.workload.machine.host import ProgramFailed
 from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
 from kvbackup.errors import BackupError
+from kvbackup.repository.forks import record_losses
 from kvbackup.repository.histories import name_history
 from kvbackup.repository.layout import Kind, format_place
 from kvbackup.repository.lineage import Lineage, is_fork
@@ -134,17 +135,24 @@ def _save(
     first = workload.api.read_revision([url])
     written = workload.snapshots.save_snapshot(url, target, second)
     last = workload.api.read_revision([url])
-    present = _read_lineage(facts)
+    present = _read_lineage(context, facts)
     has_forked = present is not None and is_fork(saved, present, has_archived_keys=False)
     if last and (last < stored or has_forked):  # a member that gives a revision has caught up
         begin_branch(context.charm)
+    if last and cluster_id and (branch := read_branch(context.charm)):
+        with suppress(NeedsOperator, BackupError):  # the upload reports it
+            if repository := Past(context.charm, workload).open():
+                look = partial(workload.api.read_revision, [url])
+                record_losses(repository, name_history(cluster_id, branch), look, point=first)
     return written, format_place(cluster_id, first, last, read_branch(context.charm))
 
 
-def _read_lineage(facts: Facts) -> Lineage | None:
+def _read_lineage(context: ActionContext, facts: Facts) -> Lineage | None:
     if facts.view is None or not facts.view.has_quorum:
         return None
-    return Lineage(facts.view.term, frozenset(one.member_id for one in facts.view.voters))
+    voters = frozenset(one.member_id for one in facts.view.voters)
+    is_etcd = read_present(context.charm).reuses_revisions
+    return Lineage(facts.view.term, voters, states_timeline=not is_etcd)
 
 
 def _find_unwatched_end(
@@ -173,7 +181,9 @@ def _upload(
     place: str,
 ) -> str:
     with context.workload.snapshots.open_snapshot(path) as stream:
-        return repository.add_snapshot(path.name, stream, kind, place, _read_lineage(facts))
+        return repository.add_snapshot(
+            path.name, stream, kind, place, _read_lineage(context, facts)
+        )
 
 
 def take_scheduled(context: ActionContext, job: Job) -> None:

@@ -53,6 +53,7 @@ from raftkv.api.headers import ResponseHeaders
 from raftkv.api.interfaces import Admission, Consensus, StandbyControl
 from raftkv.api.proposer import Proposer
 from raftkv.api.scheduler import Scheduler
+from raftkv.raft.core import FORCED_TERMS
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.local import LocalState
 from raftkv.replica.state.replicated import ReplicatedState
@@ -157,6 +158,7 @@ class StandbyService:
             successor_id=state.source_id if state.phase == Phase.RETIRED else 0,
             hand_over=state.number if state.phase == Phase.RETIRED else 0,
             write_obstacle=self._find_write_obstacle(),
+            timeline=1 + self.consensus.term // FORCED_TERMS,
         )
         if progress is not None:
             answer.is_reader, answer.is_promoting = True, progress.is_promoting

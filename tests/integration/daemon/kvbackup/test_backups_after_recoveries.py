@@ -186,7 +186,7 @@ def test_archived_changes_show_whether_a_cluster_has_left_its_history(operator, 
     save = ("snapshot", "save", operator.url, "--keep=1")
     save_and_archive(operator, "shared")
     switch_data(cluster, tmp_path / "whole", tmp_path / "whole", "--force-new-cluster")
-    assert "new history" not in operator.hear(*save)
+    assert ["new history" in operator.hear(*save) for _ in range(2)] == [True, False]
     switch_data(cluster, copy, copy)
     with operator.archiving():
         lost = operator.archive("a", "rolled back")
