@@ -528,6 +528,8 @@ class Archiver:
 
         collector = Collector(first, cluster_id, age_s=self._options.age_s)
         collector.newest = self._read_newest(folder, end)
+        # Then the first segment has a link, although the archive is new or has another key.
+        collector.adopts_newest = not collector.newest and _overlap(client, first - 1) < first - 1
         collector.see(*look_at_any(client)[:2])  # the repository may have got later changes since
         self._begin_at = (history, first)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -50,6 +50,9 @@ def choose_branch(
         # If the snapshot fails after a guess, the archive must continue the former history without a gap.
         start = revision if is_proven else min(revision, end or revision)
         writer.begin(history, Start(start, is_guess=not is_proven))
+    elif not end and not writer.find_start(history):  # an archiver may begin during the upload
+        with suppress(DeniedError):  # these credentials may be for snapshots only
+            writer.record_start(history, Start(revision))
     record_losses(writer, history, look, client, revision)
     return branch, is_new
 

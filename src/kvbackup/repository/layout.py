@@ -14,6 +14,7 @@ import calendar
 import enum
 import re
 import time
+from functools import lru_cache
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -66,6 +67,7 @@ def is_snapshot(name: str) -> bool:
     return name.removesuffix(ENCRYPTED).endswith(SNAPSHOT_SUFFIX)
 
 
+@lru_cache(maxsize=4096)  # each listing asks for every name many times
 def read_second(name: str) -> int:
     """Return when a snapshot was taken, by its name or ID; 0 if it was renamed."""
     match = _DATED.fullmatch(name.rpartition("/")[2].removesuffix(ENCRYPTED))

@@ -5,6 +5,7 @@
 | a time | the one that the cluster had then |
 | a revision | one whose revisions were not used again |
 | a revision and a snapshot | the first one that leads from that snapshot to the revision |
+| those and a history | that one |
 | a time and a revision | the one of that time, if the repository knows it for certain or a snapshot is named |
 """
 
@@ -35,6 +36,8 @@ class Point:
     second: int = 0
     revision: int = 0
     snapshot_id: str = ""
+    history: str = ""
+    """With a snapshot and a revision, it pins a state whatever is written later."""
 
 
 @frozen

@@ -59,6 +59,8 @@ class Restorer:
         continued = self._repository.list_continued(retention, point.snapshot_id, present)
         if not point.second and not point.revision:
             return choose_latest(self._repository, continued, present)
+        if point.history:
+            return self._choose_pinned(continued, point)
         if not point.revision:
             continued = self._correct_times(continued, point.second)
         if point.second and not point.snapshot_id and present.cluster is None:
@@ -172,6 +174,16 @@ class Restorer:
             at = (low + high) // 2
         return max(times, default="")
 
+    def _choose_pinned(self, continued: Sequence[Restorable], point: Point) -> Restorable:
+        for one in continued:
+            if (one.base.snapshot_id, one.history) == (point.snapshot_id, point.history):
+                is_short = one.last_revision < point.revision
+                return Account(self._repository, one).extend() if is_short else one
+        named = self._terms.snapshot.format(point.snapshot_id)
+        raise BackupError(
+            f"{named} is not part of history {point.history}: see {self._terms.ranges}"
+        )
+
     def _choose_for_revision(self, continued: Sequence[Restorable], point: Point) -> Restorable:
         named = [one for one in continued if point.snapshot_id in ("", one.base.snapshot_id)]
         if named and not point.second:
@@ -196,6 +208,8 @@ class Restorer:
 
     def find_snapshot_at(self, point: Point, retention: Retention = NEWEST) -> str:
         """Return a snapshot that is the state at a point without any changes; empty if there is none."""
+        if point.history:
+            return ""  # a pinned state must go through the same replay as on the first machine
         if point.second or not point.revision:
             return "" if point.second else point.snapshot_id
         continued = self._repository.list_continued(retention, point.snapshot_id)

@@ -4,7 +4,7 @@
 |---|---|---|
 | `order` | JSON: each history with its last revision, the latest first | from the second cluster on |
 | `key` | the version, encrypted with the current key if there is one | once `raftkvctl` has used a key |
-| others | see ``branch_points`` | from the second history on |
+| others | see ``branch_points`` | once a history has begun |
 
 Releases before 0.5 ignore them. No restore depends on them: a record that is missing, damaged or of an
 unknown version counts as absent.

@@ -74,16 +74,18 @@ class Writer(Reader):
     def adopt_key(self, *, is_new: bool) -> None:
         """Make this writer's key the current one. Writers that have adopted another one then stop."""
         state = self._records.compare_key()
+        self._has_adopted_key = True
+        if state is KeyState.OTHER and not is_new:  # it has changed since the command began
+            self.demand_current_key()
         if state in (KeyState.OTHER, KeyState.PLAIN):
             self._records.write_key()
         elif state is KeyState.UNKNOWN and (is_new or self.encrypts):
             with suppress(DeniedError):  # these credentials may be for snapshots only
                 self._records.write_key()
-        self._has_adopted_key = True
 
-    def is_key_retired(self) -> bool:
-        """Whether the writers have agreed on another key."""
-        return self._records.compare_key() is KeyState.OTHER
+    def compare_key(self) -> KeyState:
+        """Compare this writer's key with the one that the writers have agreed on."""
+        return self._records.compare_key()
 
     def demand_current_key(self) -> None:
         """Raise ``RetiredKeyError`` if the key has changed since this writer adopted it."""
@@ -116,7 +118,7 @@ class Writer(Reader):
         is_latest = not find_end_s(history, folders)
         if "-" in history:
             if start and is_latest and history not in self.branch_points.starts:
-                self._records.write_point(name_start(history, start))
+                self.record_start(history, start)
             begun = f"{self._changes}/{history}/{BEGUN}"  # releases before 0.6 look for this one
             if not folders.get(history) and begun not in self._listed:
                 self._storage.write(begun, history.encode())
@@ -142,6 +144,9 @@ class Writer(Reader):
                 saved = (base.revision for base in found.bases if base.history == one)
                 ends[one] = max([find_end(segments), *saved])
         return ends
+
+    def record_start(self, history: str, start: Start) -> None:
+        self._records.write_point(name_start(history, start))
 
     def record_loss(self, history: str, loss: Loss) -> None:
         self._records.write_point(name_loss(history, loss))
@@ -216,6 +221,9 @@ class Writer(Reader):
         pieces = self.meter.count(read_pieces(stream), "uploaded", size_bytes)
         self._storage.upload(snapshot_id, pieces, size_bytes, metadata)
         return snapshot_id
+
+    def remove_snapshot(self, snapshot_id: str) -> None:
+        self._storage.delete([snapshot_id])
 
     def _announce(self, name: str, history: str) -> dict[str, str]:
         """Claim a new snapshot's history. Return the metadata that sorts it after all others."""

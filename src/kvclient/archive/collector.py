@@ -77,6 +77,8 @@ class Collector:
     """The last one that did not."""
     _offset_s: float | None = None
     """At the last change, between the calendar and the clock that never goes back."""
+    adopts_newest: bool = False
+    """Whether the next feed may supply ``newest``: the cluster has not compacted that revision."""
 
     def see(self, cluster_id: int, look: Look) -> None:
         """Compare the cluster with the archive, and remember when it had which revision: changes may

@@ -111,6 +111,7 @@ class RowCursor(FeedCursor):
 
     def __init__(self, collector: Collector) -> None:
         super().__init__(collector.next_revision - 1)
+        self._collector = collector
         self._newest = collector.newest
         self.demand_cluster = collector.demand_cluster
 
@@ -134,6 +135,10 @@ class RowCursor(FeedCursor):
             DivergedError: the cluster has another history.
             CompactedError: the next one had only deletions, which were withheld (see ``tally``).
         """
+        if rows and self._collector.adopts_newest:
+            self._collector.adopts_newest = False
+            repeated = [row for row in rows if revision_of(row) == self.next_revision - 1]
+            self._collector.newest = self._newest = self._newest or repeated
         verdict, rows = split_overlap(self.next_revision - 1, self._newest, rows)
         if verdict.is_forked:
             raise DivergedError(f"the cluster {verdict.reason} than the archive: {REMEDY}")

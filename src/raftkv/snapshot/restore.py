@@ -57,6 +57,7 @@ def import_file(
     tell: Callable[[int], None] = lambda _: None,
     scratch: Path | None = None,
     seen_revision: int = 0,
+    bump_to: int = 0,
 ) -> Restored:
     """Fill an empty backend from a snapshot file; not yet committed.
 
@@ -71,6 +72,7 @@ def import_file(
         tell: hears now and then how many rows are done.
         scratch: where to compact the changes, if a bump discards their history anyway.
         seen_revision: one that a bump must exceed; see ``choose_bump``.
+        bump_to: instead of ``bump_revision``, the exact revision at which the new cluster begins.
 
     Raises:
         DamagedDatabaseError: no snapshot, a damaged one, or one that cannot be raised by so much;
@@ -84,7 +86,7 @@ def import_file(
                 raise DamagedDatabaseError(f"{path}: no bucket 'key': not a snapshot of etcd")
             leased: dict[bytes, int] = {}
             history = read_rows(database, continuation)
-            if scratch and continuation and bump_revision:
+            if scratch and continuation and (bump_revision or bump_to):
                 history = keep_live(history, scratch)
             rows = _rows(history, found, leased)
             while some := _take_slice(rows):
@@ -104,8 +106,12 @@ def import_file(
         raise DamagedDatabaseError(f"{path}: {error}") from None
     found.revision = max(found.revision, _read_own_revision(path, own))
     v2_index = form.decode_number(own.get(form.OWN_V2_INDEX, bytes(8)), "the v2 index")
-    if bump_revision:
-        bump_revision = choose_bump(found.revision, bump_revision, seen_revision)
+    if bump_revision or bump_to:
+        bump_revision = (
+            _measure_bump(path, found.revision, bump_to)
+            if bump_to
+            else choose_bump(found.revision, bump_revision, seen_revision)
+        )
         _check_bump(path, found.revision, bump_revision)
         found.revision += bump_revision
         found.compact_revision = found.revision
@@ -127,6 +133,15 @@ def choose_bump(revision: int, step: int, seen_revision: int) -> int:
     restores. The half step covers changes that were never archived.
     """
     return step * ((max(0, seen_revision - revision) + step // 2) // step + 1)
+
+
+def _measure_bump(path: Path, revision: int, wanted: int) -> int:
+    if wanted <= revision:
+        raise DamagedDatabaseError(
+            f"{path}: its revision cannot be raised to {wanted}, as the restored state has "
+            f"revision {revision}: name a higher one"
+        )
+    return wanted - revision
 
 
 def _read_own_revision(path: Path, own: dict[bytes, bytes]) -> int:

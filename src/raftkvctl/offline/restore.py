@@ -143,6 +143,7 @@ def restore(
     bump_revision: int = 0,
     continuation: Continuation | None = None,
     seen_revision: int = 0,
+    bump_to: int = 0,
 ) -> int:
     """Make a data directory: all rows of the snapshot, a new log with a new cluster's members.
 
@@ -151,6 +152,7 @@ def restore(
     With a bump, revisions (and the index of v2) go on that much above the snapshot's, so that no
     client of the former cluster sees them go back; and everything below counts as compacted, so
     that its watches end instead of missing events. See ``choose_bump`` for ``seen_revision``.
+    ``bump_to`` names the resulting revision instead.
 
     Returns:
         The revision at which the member starts.
@@ -168,6 +170,7 @@ def restore(
         continuation=continuation,
         tell=tell,
         seen_revision=seen_revision,
+        bump_to=bump_to,
     )
     try:
         with (

@@ -22,6 +22,7 @@ from raftkvctl.progress import Progress
 
 if TYPE_CHECKING:
     from raftkv.snapshot.replay import Continuation
+    from raftkvctl.past.repositories import Backup
 
 EXIT_INTERRUPTED = 5
 
@@ -122,6 +123,11 @@ def _add_source(command: argparse.ArgumentParser) -> None:
         "repository URL selects the latest data by default",
     )  # fmt: skip
     archived.add_flags(command)
+    command.add_argument(
+        "--history", default="", metavar="NAME",
+        help="take the changes after a repository's snapshot from this history, as in the command "
+        "that a restore prints for the other machines; requires --to-revision",
+    )  # fmt: skip
     add_key_flags(command)
 
 
@@ -162,12 +168,20 @@ def _add_restore_flags(command: argparse.ArgumentParser) -> None:
         help="increase the latest revision by N after the restore, or by a multiple of N that "
         "exceeds every revision in the backup repository; requires --mark-compacted",
     )
+    command.add_argument(
+        "--bump-revision-to",
+        type=int,
+        default=0,
+        metavar="N",
+        help="instead of --bump-revision, set the revision to exactly N, so that all machines get "
+        "the same one; requires --mark-compacted",
+    )
     command.add_argument("--initial-memory-map-size", type=int, default=0, help=argparse.SUPPRESS)
     command.add_argument(
         "--mark-compacted",
         action="store_true",
         help="mark all revisions before the increased revision as compacted; requires "
-        "--bump-revision",
+        "--bump-revision or --bump-revision-to",
     )
 
 
@@ -322,8 +336,11 @@ def _snapshot_list(options: Options, arguments: argparse.Namespace) -> int:
 @contextmanager
 def _open_source(
     arguments: argparse.Namespace, near: Path | None = None, *, verifies: bool = False
-) -> Iterator[tuple[Path, Continuation | None]]:
-    """Give the database that a command names, and the changes after it. ``near`` has room for copies."""
+) -> Iterator[tuple[Path, Continuation | None, Backup | None]]:
+    """Give the database that a command names, the changes after it, and their origin in a repository.
+
+    ``near`` has room for copies.
+    """
     from kvbackup.errors import BeyondEndError  # noqa: PLC0415
     from kvbackup.repository.planning import Point  # noqa: PLC0415 - takes a while
     from raftkvctl.past.repositories import demand_file, open_backup, open_database  # noqa: PLC0415
@@ -334,17 +351,21 @@ def _open_source(
             raise UsageError("--changes is for a snapshot file: a repository has its own changes")
         if arguments.to_revision < 0:
             raise UsageError(f"--to-revision={arguments.to_revision} is negative")
-        point = Point(archived.read_time(arguments.to_time), arguments.to_revision)
+        point = Point(
+            archived.read_time(arguments.to_time), arguments.to_revision, history=arguments.history
+        )
         try:
             with open_backup(source, point, arguments, near, verifies=verifies) as backup:
-                yield backup.database, backup.continuation
+                yield backup.database, backup.continuation, backup
         except BeyondEndError as error:
             raise UsageError(str(error)) from None
         return
+    if arguments.history:
+        raise UsageError("--history is for a repository: name s3://… or file://…")
     demand_file(source)
     continuation = archived.read_flags(arguments)
     with open_database(source, arguments, near) as database:
-        yield database, continuation
+        yield database, continuation, None
     if continuation:
         continuation.warn_if_unchecked(source)
         continuation.warn_if_ended_before(source)
@@ -354,7 +375,7 @@ def _snapshot_verify(options: Options, arguments: argparse.Namespace) -> int:
     del options
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
 
-    with _open_source(arguments, verifies=True) as (database, continuation):
+    with _open_source(arguments, verifies=True) as (database, continuation, _):
         revision = restore.verify(database, continuation)
     print(f"Revision {revision} can be restored")
     return 0
@@ -363,10 +384,15 @@ def _snapshot_verify(options: Options, arguments: argparse.Namespace) -> int:
 def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
     del options
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
+    from raftkvctl.offline.other_machines import list_commands  # noqa: PLC0415
     from raftkvctl.past.repositories import find_highest_revision, say  # noqa: PLC0415
 
-    if arguments.bump_revision < 0 or arguments.mark_compacted != (arguments.bump_revision > 0):
-        raise UsageError("--bump-revision needs a number above 0, together with --mark-compacted")
+    if arguments.bump_revision and arguments.bump_revision_to:
+        raise UsageError("say either --bump-revision or --bump-revision-to")
+    bump = arguments.bump_revision or arguments.bump_revision_to
+    if bump < 0 or arguments.mark_compacted != (bump > 0):
+        flag = "--bump-revision-to" if arguments.bump_revision_to else "--bump-revision"
+        raise UsageError(f"{flag} needs a number above 0, together with --mark-compacted")
     target = restore.Target(
         name=arguments.name,
         data_dir=Path(arguments.data_dir or f"{arguments.name}.etcd"),
@@ -375,21 +401,25 @@ def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
         token=arguments.initial_cluster_token,
         advertise_peer_urls=arguments.initial_advertise_peer_urls,
     )
-    restore.check_target(target)  # before a long download
-    with _open_source(arguments, target.data_dir) as (database, continuation):
+    *_, members = restore.check_target(target)  # before a long download
+    with _open_source(arguments, target.data_dir) as (database, continuation, backup):
         revision = restore.restore(
             database,
             target,
             skip_hash_check=arguments.skip_hash_check,
             bump_revision=arguments.bump_revision,
+            bump_to=arguments.bump_revision_to,
             continuation=continuation,
             seen_revision=find_highest_revision(arguments.file) if arguments.bump_revision else 0,
         )
-    if arguments.bump_revision and isinstance(arguments.file, str):
+    if backup and bump:
+        say(f"The member starts at revision {revision}.")
+    if backup and len(members) > 1:
         say(
-            f"The member starts at revision {revision}. If other machines have printed another one, it "
-            "cannot join them: add it to their cluster as a new member instead"
+            "Restore the other members with these commands, which give the same state at any time:"
         )
+        for command in list_commands(arguments, backup, members, revision if bump else 0):
+            say(f"  {command}")
     if continuation:
         print(f"Restored up to revision {continuation.revision}")
     return 0
@@ -402,7 +432,7 @@ def _snapshot_replay(options: Options, arguments: argparse.Namespace) -> int:
     if arguments.changes is None and not isinstance(arguments.file, str):
         raise UsageError("a snapshot file needs --changes, the folder that `archive` writes")
     restore.demand_new(arguments.target)
-    with _open_source(arguments, arguments.target.parent) as (database, continuation):
+    with _open_source(arguments, arguments.target.parent) as (database, continuation, _):
         restore.replay(database, arguments.target, continuation)
     revision = (continuation or restore.inspect(arguments.target)).revision
     print(f"Snapshot of revision {revision} saved at {arguments.target}")

@@ -27,6 +27,7 @@ from kvbackup.repository.planning import Point, needs_changes
 from kvbackup.repository.reading import WIDEST, Reader
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.restoring import Restorer
+from kvbackup.repository.writers import KeyState
 from kvbackup.storage.encrypted import KEY_LENGTH_MIN
 from kvbackup.storage.folder import FolderStorage
 from kvbackup.storage.urls import Location, open_url
@@ -62,6 +63,8 @@ class Backup(NamedTuple):
     scratch: Path
     name: str
     """Of the snapshot, for messages."""
+    history: str = ""
+    """That of the changes, if they come from a repository."""
 
 
 class _Download(NamedTuple):
@@ -72,6 +75,7 @@ class _Download(NamedTuple):
     """The changes after it, if any are needed."""
     advice: str = ""
     """What to do if they do not continue it."""
+    history: str = ""
 
 
 def say(line: str) -> None:
@@ -139,9 +143,12 @@ def open_for_writing(url: str, arguments: argparse.Namespace) -> tuple[Repositor
     repository = Repository(
         location.storage, location.name, key, _choose_terms(location), Meter(say)
     )
-    if not arguments.new_key and (locked := repository.find_other_key()):
+    # The record decides, because a change of the key may have failed halfway.
+    if arguments.new_key or (state := repository.compare_key()) is KeyState.SAME:
+        return repository, location.root
+    if locked := repository.find_other_key():
         raise BackupError(f"{locked}. To change the key, add --new-key")
-    if not arguments.new_key and repository.is_key_retired():
+    if state is KeyState.OTHER:
         raise BackupError(
             f"{url} has another key: {TERMS.set_key}. To change the key, add --new-key"
         )
@@ -180,9 +187,11 @@ def open_backup(
         scratch = Path(directory)
         packed = scratch / "packed"
         if isinstance(source, str):
-            name, parts, advice = _download(locate(source), point, keys, packed, verifies=verifies)
+            name, parts, advice, history = _download(
+                locate(source), point, keys, packed, verifies=verifies
+            )
         else:
-            name, parts, advice = _Download(str(source))
+            name, parts, advice, history = _Download(str(source))
             packed = _decrypt(source, keys, packed)
         continuation = StreamedChanges(stack.enter_context(closing(parts))) if parts else None
         database = scratch / snapshot_files.DATABASE
@@ -194,7 +203,7 @@ def open_backup(
                 _seal(content.database, name)
             if content.v2_keys is not None:
                 say(f"Warning: {name} has the v2 keys of an etcd, which only the charm restores")
-            yield Backup(content.database, continuation, scratch, name)
+            yield Backup(content.database, continuation, scratch, name, history)
         except (UsageError, ArchiveError) as error:
             text = str(error)
             for path in (database, scratch / "packed"):
@@ -268,6 +277,8 @@ def _download(
     """Download the snapshot for a point."""
     if layout.is_snapshot(location.name):
         point = replace(point, snapshot_id=location.name)
+    if point.history and not (point.snapshot_id and point.revision):
+        raise UsageError("--history needs the URL of a snapshot, and --to-revision")
     folder = _find_folder(location)
     repository = open_folder(location, folder, keys)
     restorer = Restorer(repository)
@@ -292,4 +303,4 @@ def _download(
         say(f"Warning: {doubt}")
     restorer.fetch_snapshot(chosen.base.snapshot_id, packed)
     parts = restorer.stream(chosen, point, packed.parent) if needs_changes(chosen, point) else None
-    return _Download(url, parts, describe_borrowed(repository, chosen))
+    return _Download(url, parts, describe_borrowed(repository, chosen), chosen.history)

@@ -65,9 +65,9 @@ def save(options: Options, arguments: argparse.Namespace) -> int:
     repository, root = repositories.open_for_writing(arguments.file, arguments)
     raise_signals()
     with connect(options) as client, tempfile.TemporaryDirectory(prefix="raftkvctl-") as scratch:
-        client.status()  # a wrong endpoint must not retire the running archiver's key
-        repository.adopt_key(is_new=arguments.new_key)
-        snapshot_id, has_place = save_snapshot(client, repository, Path(scratch), retention, say)
+        snapshot_id, has_place = save_snapshot(
+            client, repository, Path(scratch), retention, say, is_key_new=arguments.new_key
+        )
     if not has_place:
         say("Warning: the member has no quorum, so archived changes do not continue this snapshot")
     print(f"Snapshot saved at {root}{snapshot_id}")
@@ -107,7 +107,6 @@ def archive(
         cluster_id, _, _ = look_at_any(client)
         if has_namespace(client):
             raise UsageError(NAMESPACE)
-    repository.adopt_key(is_new=arguments.new_key)
     wanted = ArchiverOptions(
         options.endpoints,
         age_s,
@@ -116,6 +115,7 @@ def archive(
         branch_of=cluster_id,
     )
     with tempfile.TemporaryDirectory(prefix="raftkvctl-") as home:
+        repository.adopt_key(is_new=arguments.new_key)
         supervisor = _Supervisor(options, repository, Path(home), show)
         signals = stop_on_signals(supervisor.stop)
         say(f"Archiving changes in {arguments.folder}")

@@ -282,18 +282,22 @@ def test_an_encrypted_repository_restores_any_time_with_the_key_alone(operator):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("keys_count", [0, 2])
-def test_the_first_backup_warns_only_of_keys_that_it_cannot_compare(operator, keys_count):
+@pytest.mark.parametrize(("keys_count", "compacts"), [(0, False), (2, False), (2, True)])
+def test_the_first_backup_warns_only_of_keys_that_it_cannot_compare(
+    operator, keys_count, compacts
+):
     with operator.cluster.client() as client:
         for number in range(keys_count):
             client.put(f"old/{number}", "value")
+        if compacts:
+            client.compact(client.status().revision)
     with operator.archiving():
         operator.run("snapshot", "save", operator.url)
         operator.archive("app/a", "value")
     process = operator.start("snapshot", "verify", operator.url)
     _, errors = process.communicate(timeout=120)
     assert process.returncode == 0, errors
-    assert ("A new snapshot ends this warning" in errors) == bool(keys_count), errors
+    assert ("A new snapshot ends this warning" in errors) == compacts, errors
 
 
 @pytest.mark.long

@@ -2,15 +2,22 @@
 
 import re
 import shlex
+import subprocess
+import sys
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from kvbackup.key_digests import digest_keys
+from kvbackup.repository.repository import Repository
 from kvclient import Unavailable
+from kvclient.archive.times import format_time
 from tests.integration.daemon.kvbackup.test_archive import wait_for_another_second
 from tests.integration.daemon.kvbackup.test_backups_after_recoveries import switch_data
 from tests.integration.daemon.kvbackup.test_backups_in_repositories import (
+    KEY,
     Operator,
     operator,
     store,
@@ -97,7 +104,7 @@ def test_a_quiet_cluster_that_grows_restores_its_last_write(either, released, is
     if either.cluster.engine == "raftkv":
         assert len(folders) == 1, "membership is no evidence"
     elif not is_archiver_old:
-        assert [bool(folders[one]) for one in sorted(folders)] == [False, True], "writers agree"
+        assert ["-" in one for one in folders if folders[one]] == [True], "writers agree"
 
 
 @pytest.mark.parametrize("is_provable", [False, True])
@@ -109,8 +116,7 @@ def test_a_repository_that_a_release_has_split_gives_the_last_write(
         operator.run("put", "k", "first")
     with archiving(operator, released):
         last = save_around_growth(operator, released)
-        stale = operator.run("snapshot", "verify", operator.url, PYTHONPATH=released)
-        assert f"Revision {last} can" not in stale
+        assert any("-" in one for one in operator.repository.list_folders()), "it is split"
         if is_provable:
             assert operator.restore(operator.url) == operator.digest(last)
             return
@@ -169,3 +175,77 @@ def test_the_archive_continues_although_the_new_historys_snapshot_fails(either):
         assert "Revision 2 can" in either.run("snapshot", "verify", either.url)
         last = either.archive("k", "last")
         assert either.restore(either.url) == either.digest(last)
+
+
+def test_a_failed_change_of_the_key_leaves_the_former_one_working(operator):
+    """A limit on the size of files stands for a full `TMPDIR`."""
+    (operator.home / "new").write_text(KEY * 2)
+    change = ("snapshot", "save", operator.url, "--encryption-key-file=new", "--new-key")
+    with operator.archiving():
+        operator.run("snapshot", "save", operator.url)
+        command = ["prlimit", "--fsize=4096", sys.executable, "-m", "raftkvctl", *change]
+        failed = subprocess.run(
+            command, env=operator.environment, cwd=operator.home, capture_output=True, check=False
+        )
+        assert (failed.returncode, b"too large" in failed.stderr) == (1, True), failed.stderr
+        last = operator.archive("k", "with the former key")
+        operator.run("snapshot", "save", operator.url)
+    operator.run(*change)
+    assert operator.restore(operator.url, "--encryption-key-file=new") == operator.digest(last)
+
+
+def test_a_change_of_the_key_that_a_release_left_halfway_goes_on_with_the_new_key(operator):
+    operator.run("snapshot", "save", operator.url)
+    Repository(operator.storage, operator.folder, KEY * 2).adopt_key(is_new=True)
+    assert "has another key" in operator.fail("snapshot", "save", operator.url)
+    (operator.home / "key").write_text(KEY * 2)
+    operator.run("snapshot", "save", operator.url)
+
+
+@pytest.mark.parametrize("state", ["the latest", "a snapshot", "a snapshot's time"])
+def test_a_late_machine_joins_with_the_printed_command(operator, tmp_path, state):
+    with operator.archiving():
+        operator.archive("k", "replaced")
+        saved = operator.archive("k", "saved")
+        operator.run("snapshot", "save", operator.url)
+        flags = []
+        if state == "a snapshot's time":
+            wait_for_another_second()
+            flags = ["--to-time", format_time(int(time.time()))]
+        last = saved if state == "a snapshot" else operator.archive("k", "last")
+    wanted = operator.digest(saved if flags else last)
+    new = Cluster("raftkv", tmp_path, size=3)
+    new.make_members(["m1", "m2", "m3"])
+    first, second, late = new.members
+    members = ",".join(f"{one.name}={one.peer_url}" for one in new.members)
+    said = operator.hear(
+        "snapshot", "restore", operator.url, *flags, "--name=m1", f"--data-dir={tmp_path}/m1",
+        f"--initial-cluster={members}", f"--initial-advertise-peer-urls={first.peer_url}",
+        "--bump-revision=1000", "--mark-compacted",
+    )  # fmt: skip
+    commands = list_commands(said)
+    try:
+        operator.run("snapshot", "restore", *commands[0])
+        first.start()
+        second.start()
+        new.wait_healthy()
+        operator.run(
+            "snapshot", "save", operator.url, "--keep=1", ETCDCTL_ENDPOINTS=first.client_url
+        )
+        operator.run("snapshot", "restore", *commands[1])
+        late.start()
+        new.wait_healthy()
+        with new.client([late.client_url]) as client:
+            assert digest_keys(client, 0) == wanted
+            assert f"--bump-revision-to={client.status().revision}" in commands[1]
+    finally:
+        new.kill()
+
+
+def test_an_exact_bump_is_checked(operator):
+    operator.run("put", "k", "value")
+    operator.run("snapshot", "save", "plain.db")
+    restore = ("snapshot", "restore", "plain.db", "--mark-compacted")
+    assert "has revision 2: name a higher" in operator.fail(*restore, "--bump-revision-to=2")
+    assert "either" in operator.fail(*restore, "--bump-revision-to=9", "--bump-revision=9")
+    assert "--mark-compacted" in operator.fail(*restore[:-1], "--bump-revision-to=9")
