@@ -64,14 +64,18 @@ def test_members_start_restart_and_are_backed_up(juju, tmp_path):
         for example, address in enumerate(addresses, 1):
             page.replace(f"10.0.0.{example}", address)
         page.replace("m1 ADDRESS=10.0.0.1", f"m{number} ADDRESS={addresses[number - 1]}")
-        page.replace("pip install .", "pip install --no-index *.whl")  # machines have no registry
+        # Machines have no registry, and so no S3. One of them is enough to try the share's path.
+        page.replace("pip install '.[s3]'", "pip install --no-index *.whl")
+        page.replace("s3://backups", "file:///mnt/raftkv-backup")
         install = [page.prepare(word) for word in ("pip install", "useradd")]
         create_keys = " && ".join(page.prepare("openssl") for _ in range(3))
         if number == 1:
             done = Shell(checkout, {}).run(f"{create_keys} && tar cf ../files.tar *")
             assert done.returncode == 0, done.stdout
         juju.scp(tmp_path / "files.tar", f"{unit}:files.tar")
-        done = machine.run(" && ".join(["tar xf ~ubuntu/files.tar", *install]))
+        done = machine.run(
+            " && ".join(["tar xf ~ubuntu/files.tar", "mkdir /mnt/raftkv-backup", *install])
+        )
         assert done.returncode == 0, done.stdout
         page.run("systemctl enable")
 
@@ -107,7 +111,7 @@ def test_members_start_restart_and_are_backed_up(juju, tmp_path):
     inject(juju, "crash", machine.unit)
     inject(juju, "start", machine.unit)
     machine.wait_ready()
-    verify = "raftkvctl snapshot verify file:///var/lib/raftkv-backup/$NAME"
+    verify = "raftkvctl snapshot verify $REPOSITORY"
     verify += " --encryption-key-file snapshot.key"
     wait_for(lambda: "Revision 3 " in machine.run(verify).stdout, 30, "the timer saves a snapshot")
 

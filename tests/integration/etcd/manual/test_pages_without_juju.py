@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from kvbackup.repository.layout import read_second
+from kvbackup.repository.retention import DAY_S
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import read
 from tests.integration.etcd.programs import find_program
@@ -118,7 +120,7 @@ class Machine:
         self.root = folder / name
         self.units = self.root / "etc/systemd/system"
         self.units.mkdir(parents=True)
-        (self.root / "var/lib/raftkv-backup").mkdir(parents=True)
+        (self.root / "var/lib").mkdir(parents=True)
 
     def relocate(self, text: str) -> str:
         text = re.sub(r"/etc/|/var/lib/", lambda found: f"{self.root}{found[0]}", text)
@@ -153,8 +155,8 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
     with open_network() as network, ExitStack() as stack:
         page = Page("docs/how-to/run-raftkvd-without-juju.md", Shell(folder, {}))
         page.replace("/opt/raftkv", str(folder / "opt"))
-        page.replace("pip install .", f"pip install {ROOT}")
-        page.replace("/var/lib/", first.relocate("/var/lib/"))
+        page.replace("pip install '.[s3]'", f"pip install {ROOT}")
+        page.replace("s3://backups", f"file://{folder}/backups")
         install_for_all_users(folder, page.prepare("pip install"))
         page.skip("useradd", "it would change this machine")
         shell = Shell(folder, {}, network)
@@ -186,8 +188,10 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
         wait_serving(shell)
         assert page.run("endpoint health").count("is healthy") == 3
         page.run("auth enable")
-        saved = shell.run(first.read_command(page.prepare("systemctl start").split()[-1]))
-        assert saved.returncode == 0, saved.stdout
+        backup = page.prepare("systemctl start").split()[-1]
+        save_for_nine_days(
+            shell, folder, [machines[number].read_command(backup) for number in (1, 2, 3)]
+        )
         page.run("snapshot verify")
         page.replace("<old id>", re.findall(r"(\w+), started, m3", page.run("member list"))[0])
         page.run("member remove")
@@ -206,11 +210,51 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
         page.run("inspect", shows="lastTerm")
         flag = page.prepare("--force-new-cluster").removeprefix("raftkvd <usual flags> --")
         settings.write_text(f"{settings.read_text()}{flag}: true\n")
-        start(first)
+        survivor = start(first)
         wait_serving(shell, "--endpoints https://10.0.0.1:2379")
         assert page.run("member list").count("started") == 1
         page.leave("test_unattended_bucket restores the charm's bucket")
         assert shell.run("raftkvctl get greeting").stdout.split() == ["greeting", "hello"]
+
+        saved = shell.run(first.read_command(backup))
+        assert saved.returncode == 0, saved.stdout
+        survivor.kill()
+        survivor.wait()
+        settings.write_text(settings.read_text().replace(f"{flag}: true\n", ""))
+        restore_three(shell, folder, machines, start, backup)
+
+
+def save_for_nine_days(shell, folder, commands):
+    """All machines save into one repository, which keeps a snapshot of each of the last seven days."""
+    today = time.time()
+    for days, command in [(8, 0), *((7 - day, day % 3) for day in range(8)), (0, 0), (0, 2)]:
+        shifted = commands[command].replace("; exec ", f"; exec faketime -f -{days}d ")
+        saved = shell.run(shifted)
+        assert saved.returncode == 0, saved.stdout
+    assert [path.name for path in (folder / "backups").iterdir()] == ["etcd"]
+    kept = [read_second(path.name) for path in folder.glob("backups/etcd/scheduled/etcd-*")]
+    assert {round((today - second) / DAY_S) for second in kept} >= set(range(8))
+
+
+def restore_three(shell, folder, machines, start, backup):
+    """The third machine comes after the others have started, and have saved a snapshot."""
+    blocks = read_blocks("docs/how-to/back-up-without-juju.md", "shell")
+    restore = next(one for one in blocks if "snapshot restore" in one).strip()
+    restore = restore.replace("s3://backups", f"file://{folder}/backups")
+    said = shell.run(f"{restore} --encryption-key-file snapshot.key").stdout
+    commands = ["true", *re.findall("raftkvctl snapshot restore .*", said)]
+    assert len(commands) == 3, said
+    for number, command in enumerate(commands, 1):
+        if number == 3:
+            wait_serving(shell, "--endpoints https://10.0.0.1:2379")
+            assert shell.run(machines[1].read_command(backup)).returncode == 0
+        data = machines[number].relocate("/var/lib/raftkv")
+        done = shell.run(f"{command} && rm -r {data} && mv m{number}.new {data}")
+        assert done.returncode == 0, done.stdout
+        start(machines[number])
+    wait_serving(shell)
+    late = shell.run("ETCDCTL_ENDPOINTS=https://10.0.0.3:2379 raftkvctl get greeting")
+    assert late.stdout.split() == ["greeting", "hello"]
 
 
 def test_back_up_and_restore(folder):
@@ -220,6 +264,7 @@ def test_back_up_and_restore(folder):
         page.replace("<one member>", "127.0.0.1:2379")
 
         page.replace("s3://backups", f"file://{folder}/backups")
+        page.replace(",m2=https://10.0.0.2:2380,m3=https://10.0.0.3:2380", "")  # see restore_three
 
         def write_until_archived(
             value: str, segments: str = "backups/etcd/changes/*/*.enc"
