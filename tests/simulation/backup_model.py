@@ -16,6 +16,7 @@ from argparse import Namespace
 from collections import Counter
 from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -137,7 +138,8 @@ class Store(FakeStore):
 class Feed:
     """Stands for ``Following``: each run takes what the cluster has at that moment."""
 
-    def __init__(self, model, _client, collector, *callbacks):
+    def __init__(self, model, _client, collector, *callbacks, warn=lambda _: None):
+        self._warn, self._life = warn, model.life
         self._model, self._collector = model, collector
         self._keep, self._report, self._note = callbacks
 
@@ -146,6 +148,9 @@ class Feed:
 
     def run(self):
         life, collector, now_s = self._model.life, self._collector, self._model.now_s
+        if life is not self._life:
+            self._life = life
+            self._warn("The cluster answers again")
         collector.see(*following.look_at(life))
         if collector.next_revision <= life.compacted:
             self._report(collector.skip(life.compacted))
@@ -542,7 +547,7 @@ def _replace_borders(model, patch):
     patch.setattr(repository_commands, "stop_on_signals", stop_on_signals)
     patch.setattr(repository_commands, "has_namespace", lambda _: False)
     patch.setattr(repository_commands, "connect", model.connect)
-    patch.setattr(uploading, "Following", lambda *given: Feed(model, *given))
+    patch.setattr(uploading, "Following", partial(Feed, model))
     patch.setattr(uploading.Archiver, "run", run)
     if model.is_archiver_old:  # as in release 0.5.0, it looks for a later history once an hour
         for name in ("_notice_later_history", "_record_losses"):

@@ -11,9 +11,10 @@ from tests.simulation.backup_model import draw_story, play
 pytestmark = pytest.mark.long
 
 QUIET_GROWTH = [("write_unseen", 0), ("save", 0), ("change_members", 0)]
-REGRESSIONS = (75, 155, 271)
+REGRESSIONS = (75, 155, 271, 587)
 """75: an archiver began during the upload of a restored cluster's first snapshot.
-155, 271: after a change of the key, an archiver had no revision to recognise its cluster by."""
+155, 271: after a change of the key, an archiver had no revision to recognise its cluster by.
+587: a cluster fell behind its snapshot, but not behind the archive."""
 
 
 @pytest.mark.parametrize("seed", sorted({*list_seeds(250 * SWEEP), *REGRESSIONS}))

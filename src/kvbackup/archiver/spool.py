@@ -47,7 +47,9 @@ def hand_over(client: Client, writer: Writer, folder: Path, history: str) -> Non
     if relation is Relation.FORKED:
         writer.begin(history, Start(look.revision))
         writer.record_loss(folder.name, Loss(start or look.revision, end))
-    elif relation is Relation.SAME and start and waiting[0].first <= start + 1:
+    elif relation is Relation.SAME and (
+        waiting[0].first <= start + 1 if start else history not in writer.list_folders()
+    ):
         target = folder.with_name(history)
         target.mkdir(mode=0o700, exist_ok=True)
         for name in (name_segment(*span) for span in waiting if span.last > start):

@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -144,6 +145,8 @@ class Archiver:
         """Of the cluster that answered last."""
         self.later_branch = ""
         """One that another writer has begun, if that has ended this archiver's."""
+        self._was_away = False
+        """Whether the cluster was out of sight since it was last compared with its snapshots."""
         self._claimed = ""
         """The history that the repository has been told is current."""
         self._retired_at = 0
@@ -224,6 +227,7 @@ class Archiver:
             self._has_news.clear()
             try:
                 self._notice_later_history()
+                self._notice_lost_snapshot()
                 self._upload()
                 self._maintain()
             except RetiredKeyError:
@@ -248,6 +252,25 @@ class Archiver:
         history = self._begin_at[0]
         if history and not self._has_ended and (later := self._repository.find_later(history)):
             self._give_way(later.partition("-")[2])
+
+    def _notice_lost_snapshot(self) -> None:
+        """End the branch if the cluster is behind a snapshot. The archive may end before both."""
+        history = self._begin_at[0]
+        if not self._was_away or not history or self._has_ended:
+            return
+        self._was_away = False
+        try:
+            saved = self._repository.find_snapshot_end(history)[0]
+            with self._connect(self._options.urls) as client:
+                revision = _look_at_own(client, history) if saved else 0
+        except (KvClientError, BackupError):  # it delays no upload, and is tried again
+            self._was_away = True
+            return
+        if 0 < revision < saved:
+            self._end_branch(f"the cluster is at revision {revision}, and its snapshot at {saved}")
+
+    def _note_absence(self, _reason: str = "") -> None:
+        self._was_away = True
 
     def _give_way(self, branch: str) -> None:
         self.later_branch = branch
@@ -368,16 +391,13 @@ class Archiver:
 
     def _record_losses(self, history: str) -> None:
         """A failure delays no upload: the next snapshot records them too."""
-
-        def look() -> int:
-            cluster_id, found, _ = look_at_any(client)
-            return found.revision if f"{cluster_id:x}" == read_cluster(history) else 0
-
         with (
             contextlib.suppress(KvClientError, BackupError),
             self._connect(self._options.urls) as client,
         ):
-            record_losses(self._repository, history, look, client)
+            record_losses(
+                self._repository, history, partial(_look_at_own, client, history), client
+            )
 
     def _prune(self, history: str) -> str:
         """Delete expired segments. A refusal is returned, so that it delays no upload."""
@@ -541,7 +561,8 @@ class Archiver:
             self._begin_at = (history, collector.next_revision)
             self._has_news.set()
 
-        return Following(client, collector, keep, report, self._note)
+        self._note_absence()
+        return Following(client, collector, keep, report, self._note, warn=self._note_absence)
 
     def _note(self, revision: int, second: int) -> None:
         """Take note of progress. After a pause it is shown at once: till then the status warns."""
@@ -594,6 +615,12 @@ class Archiver:
 
 def _log(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
+
+
+def _look_at_own(client: Client, history: str) -> int:
+    """The cluster's revision; 0 if another cluster answers than that of a history."""
+    cluster_id, look, _ = look_at_any(client)
+    return look.revision if f"{cluster_id:x}" == read_cluster(history) else 0
 
 
 def _overlap(client: Client, revision: int) -> int:
