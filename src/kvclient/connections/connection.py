@@ -64,6 +64,16 @@ def lost_connection(error: Exception, endpoint: str, *, was_answered: bool) -> U
     return Unavailable(text, endpoint, is_ambiguous=is_ambiguous, is_permanent=is_permanent)
 
 
+def _wait_readable(descriptors: tuple[int, ...], timeout_ms: int) -> list[int]:
+    """The system's ``select`` takes no descriptor above 1023. eventlet's does, and it has no ``poll``."""
+    if not hasattr(select, "poll"):
+        return select.select(descriptors, (), (), max(timeout_ms, 1) / 1000)[0]
+    poll = select.poll()
+    for descriptor in descriptors:
+        poll.register(descriptor, select.POLLIN)
+    return [descriptor for descriptor, _ in poll.poll(timeout_ms)]
+
+
 class Connection:
     """Calls to one endpoint, one after the other."""
 
@@ -424,15 +434,12 @@ class Connection:
             Unavailable: interrupted.
         """
         deadline = time.monotonic() + timeout_s
-        poll = select.poll()
-        poll.register(self._socket, select.POLLIN)
-        poll.register(woken, select.POLLIN)
         while True:
             if isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
                 return
             left_s = min(deadline, self.until_s) - time.monotonic()
             left_ms = min(max(int(left_s * 1000) + 1, 0), SILENCE_MAX_MS)
-            ready = {descriptor for descriptor, _ in poll.poll(left_ms)}
+            ready = _wait_readable((self._socket.fileno(), woken.fileno()), left_ms)
             if self._is_interrupted or time.monotonic() >= self.until_s:
                 self.close()
                 raise Unavailable("closed", self.endpoint, is_ambiguous=True)

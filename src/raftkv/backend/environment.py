@@ -13,6 +13,7 @@ import mmap
 import os
 import time
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -21,6 +22,7 @@ import lmdb
 
 from raftkv.anchors import Anchor
 from raftkv.backend import schema
+from raftkv.backend.address_space import MAP_BYTES, describe_limit, find_smaller_map
 from raftkv.backend.checksums import Checksums, Corrections
 from raftkv.backend.directory import DATA, forget_lock, prepare, release
 from raftkv.backend.errors import CorruptionError, NoSpaceError, OverwrittenError, StorageError
@@ -29,8 +31,6 @@ from raftkv.backend.schema import Table
 from raftkv.backend.truncation import demand_whole
 from raftkv.disk_answers import RESERVE_BYTES, has_room, is_at, says_full
 
-MAP_BYTES: Final = 256 << 30
-"""Address space, not memory: LMDB never grows past the quota that the store enforces."""
 READERS_MAX: Final = 64
 NEARLY_FULL_BYTES: Final = RESERVE_BYTES + (4 << 20)
 """The reserve may have been given up between a write that came short and the question for room."""
@@ -109,16 +109,17 @@ class Environment:
                 self._checksums = self._committed_checksums.copy()
         except (lmdb.Error, OSError) as error:
             self._close_witness()
-            raise _kind_of(error)(f"cannot open backend {directory}: {error}") from error
+            text = f"cannot open backend {directory}: {_describe(error)}"
+            raise _kind_of(error)(text) from error
         except StorageError:
             self._close_witness()
             raise
 
     def _open(self, *, readonly: bool, readahead: bool, lock: bool = True) -> None:
         self._opened = prepare(self.directory, readonly=readonly)
-        self._env = lmdb.open(
+        open_lmdb = partial(
+            lmdb.open,
             os.fspath(self._opened),
-            map_size=MAP_BYTES,
             max_dbs=len(Table),
             max_readers=READERS_MAX,
             metasync=False,
@@ -127,6 +128,10 @@ class Environment:
             lock=lock,
             mode=0o600,
         )
+        try:
+            self._env = open_lmdb(map_size=MAP_BYTES)
+        except lmdb.MemoryError:
+            self._env = open_lmdb(map_size=find_smaller_map())
 
     def _is_lock_outdated(self) -> bool:
         """Whether the lock file's count of commits is not the data file's.
@@ -237,7 +242,7 @@ class Environment:
                 write.abort()
         if self._committed_checksums is not None:
             self._checksums = self._committed_checksums.copy()
-        text = f"backend {action} failed: {error}"
+        text = f"backend {action} failed: {_describe(error)}"
         if isinstance(error, _DAMAGE):
             return CorruptionError(text)
         if not self._is_want_of_space(error):
@@ -475,6 +480,11 @@ def read_position(path: Path) -> tuple[int, int]:
             names = schema.META_APPLIED_INDEX, schema.META_APPLIED_TERM
             index, term = (schema.decode_number(txn.get(name)) for name in names)
     return index, term
+
+
+def _describe(error: lmdb.Error | OSError) -> str:
+    lacks_addresses = isinstance(error, (lmdb.MemoryError, lmdb.MapFullError))
+    return f"{error}{describe_limit() if lacks_addresses else ''}"
 
 
 def _kind_of(error: lmdb.Error | OSError) -> type[StorageError]:

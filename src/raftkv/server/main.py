@@ -14,6 +14,7 @@ from typing import Final
 
 from raftkv.api.pages.origins import Origins
 from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
+from raftkv.backend.address_space import describe_shortage
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.codecs.commands import LOGGED_DEPTH_MAX
@@ -157,6 +158,8 @@ class _Daemon:
     def _open(self) -> tuple[Opened, Contexts, Sequence[Bound], list[Member]]:
         """Check flags, files and what the cluster knows; the last result is a joiner's peers."""
         config, moved = self._config, self._url_file.urls
+        if shortage := describe_shortage(config.quota_bytes):
+            raise ConfigError(shortage)
         data_dir.move_restored_log(config)
         is_restart = data_dir.has_member(config)
         if not is_restart:

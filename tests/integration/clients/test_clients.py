@@ -116,3 +116,10 @@ def test_python_client(script: str, environment: dict[str, str]) -> None:
 def test_node_client(environment: dict[str, str]) -> None:
     script = str(ROOT / "tests/clients/use_etcd3.mjs")
     run(["node", script], {**environment, "NODE_MODULES": str(NODE_MODULES)})
+
+
+@needs_clients
+@pytest.mark.parametrize("library", ["eventlet", "gevent"])
+def test_our_client_under_green_threads(environment: dict[str, str], library: str) -> None:
+    script = ROOT / "tests/clients/use_green_threads.py"
+    run([str(PYTHON), str(script), library], {**environment, "PYTHONPATH": str(ROOT / "src")})

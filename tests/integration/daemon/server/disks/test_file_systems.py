@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from kvclient import Client, KvClientError
-from raftkv.backend.environment import MAP_BYTES
+from raftkv.backend.address_space import MAP_BYTES
 from tests.kit.disks import FILE_SYSTEMS, as_lower_layer, small_disk
 from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
@@ -230,10 +230,42 @@ def test_a_member_without_address_space_for_a_copy_goes_on(tmp_path: Path) -> No
         process = cluster.members[0].process
         assert process is not None
         usual = resource.prlimit(process.pid, resource.RLIMIT_AS)
-        resource.prlimit(process.pid, resource.RLIMIT_AS, (MAP_BYTES * 3 // 2, usual[1]))
+        resource.prlimit(process.pid, resource.RLIMIT_AS, (MAP_BYTES * 9 // 8, usual[1]))
         with pytest.raises(KvClientError, match=r"cannot defragment.*Cannot allocate memory"):
             client.defragment()
         client.put("key", "value")
         resource.prlimit(process.pid, resource.RLIMIT_AS, usual)
         client.defragment()
         assert client.get("key") == b"value"
+
+
+def test_a_store_fits_into_a_limited_address_space(tmp_path: Path) -> None:
+    limited = ["prlimit", f"--as={16 << 30}"]
+    cluster = Cluster("raftkv", tmp_path, flags=["--quota-backend-bytes=100000000"])
+    cluster.make_members(["m0"])
+    (member,) = cluster.members
+    member.arguments[:0] = limited
+
+    def run_ctl(*words: str) -> None:
+        program = [sys.executable, "-m", "raftkvctl", f"--endpoints={member.client_url}"]
+        subprocess.run([*limited, *program, *words], check=True, cwd=tmp_path)
+
+    try:
+        cluster.start_members()
+        run_ctl("put", "key", "value")
+        for _ in range(3):
+            run_ctl("defrag")
+        run_ctl("snapshot", "save", "saved.db")
+        member.stop()
+        run_ctl("snapshot", "restore", "saved.db", "--data-dir=restored")
+        member.arguments.append(f"--data-dir={tmp_path / 'restored'}")
+        cluster.start_members()
+        with cluster.client() as client:
+            assert client.get("key") == b"value"
+        member.stop()
+        member.arguments += [f"--quota-backend-bytes={8 << 30}"]
+        member.start()
+        assert member.process.wait(60) == 1
+        assert "limited to 16384 MiB: raise ulimit -v" in member.log.read_text()
+    finally:
+        cluster.kill()
