@@ -93,7 +93,7 @@ def run(arguments: Sequence[str], heed_hang_up: Callable[[], object] = int) -> i
         config = check(raw)
         if config.audit is None:
             heed_hang_up()
-        start_logging(config.log_level)
+        start_logging(config.log_level, config.log)
         for doubt in list_doubts(raw, config):
             _LOG.warning("%s", doubt)
         if config.proxy.mode != "off":

@@ -1,4 +1,4 @@
-"""Log lines on standard error, and notifications for systemd (sd_notify(3))."""
+"""The log's outputs, and notifications for systemd (sd_notify(3))."""
 
 from __future__ import annotations
 
@@ -9,31 +9,57 @@ import stat
 import sys
 import time
 import traceback
+from functools import partial
 from typing import Final
 
-from raftkv.server.process.standard_error import QueuedHandler, print_last_line
+from raftkv.server.process.log_files import LogFile
+from raftkv.server.process.log_formats import make_formatter
+from raftkv.server.process.standard_error import QueuedHandler, print_last_line, write_whole
+from raftkv.server.settings.log_settings import STDERR, STDOUT, LogSettings
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warn": 30, "error": 40, "panic": 50, "fatal": 50}
+_USUAL: Final = LogSettings()
 _LOG: Final = logging.getLogger("raftkv")
 
 
-def start_logging(level: str) -> None:
-    """Log to standard error from this level on. Times are UTC, as in all commands."""
+def start_logging(level: str, settings: LogSettings = _USUAL) -> None:
+    """Log from this level on."""
     if logging.root.handlers or sys.stderr is None:
         return
-    formatter = logging.Formatter("%(asctime)sZ %(levelname)s %(name)s: %(message)s")
-    formatter.converter = time.gmtime
-    formatter.default_msec_format = "%s.%03d"
-    handler: logging.Handler
+    standard_error = _open_standard_error()
+    standard_error.setFormatter(make_formatter(settings.format or "text"))
+    handlers = [standard_error]
+    if STDERR not in settings.outputs:  # it gets only what the others cannot take
+        standard_error.setLevel(logging.CRITICAL + 1)
+    for output in settings.outputs:
+        if output != STDERR:
+            handlers.append(_open_output(output, settings, standard_error))
+            handlers[-1].setFormatter(make_formatter(settings.format or "json"))
+    logging.basicConfig(level=_LEVELS[level], handlers=handlers)
+
+
+def _open_standard_error() -> logging.Handler:
     if stat.S_ISREG(os.fstat(2).st_mode):  # a file waits for no reader
-        handler = logging.StreamHandler(sys.stderr)
-    else:
-        handler = QueuedHandler(2)
-        sys.excepthook = lambda _, error, __: print_last_line(
-            "".join(traceback.format_exception(error)).rstrip()
-        )
-    handler.setFormatter(formatter)
-    logging.basicConfig(level=_LEVELS[level], handlers=[handler])
+        return logging.StreamHandler(sys.stderr)
+    sys.excepthook = lambda _, error, __: print_last_line(
+        "".join(traceback.format_exception(error)).rstrip()
+    )
+    return QueuedHandler(partial(write_whole, 2))
+
+
+def _open_output(output: str, settings: LogSettings, fallback: logging.Handler) -> logging.Handler:
+    if output == STDOUT:
+        return QueuedHandler(partial(write_whole, 1), "standard output")
+
+    def warn(text: str) -> None:
+        fallback.handle(logging.LogRecord("raftkv", logging.WARNING, "", 0, text, (), None))
+
+    file = LogFile(output, settings.rotation, warn)
+
+    def write(line: bytes) -> bool:
+        return file.write(line) or STDERR in settings.outputs or write_whole(2, line)
+
+    return QueuedHandler(write, output)
 
 
 def notify_systemd(text: str) -> None:

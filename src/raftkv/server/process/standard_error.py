@@ -1,4 +1,4 @@
-"""Standard error that never blocks the daemon, even if nobody reads it.
+"""Standard error, or another output, that never blocks the daemon, even if nobody reads it.
 
 A thread does the writing. O_NONBLOCK would also affect every other process that has the descriptor.
 """
@@ -11,8 +11,10 @@ import select
 import sys
 import threading
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
+STANDARD_ERROR: Final = "standard error"
 WAITING_BYTES_MAX: Final = 1 << 20
 """Further lines are dropped and counted."""
 FLUSH_S: Final = 1.0
@@ -28,9 +30,10 @@ class DroppedLines:
 class QueuedHandler(logging.Handler):
     """Writes lines in order, and reports a gap once the reader has caught up."""
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, write: Callable[[bytes], bool], name: str = STANDARD_ERROR) -> None:
+        """``write`` returns whether it has written a line."""
         super().__init__()
-        self._descriptor = descriptor
+        self._write, self.output = write, name
         self._changed = threading.Condition()
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
@@ -70,26 +73,30 @@ class QueuedHandler(logging.Handler):
                 DroppedLines.count += not is_written
                 self._waiting_bytes -= len(self._waiting.popleft())
                 if self._unreported and not self._waiting:
-                    text = f"dropped {self._unreported} log lines: standard error was not read"
+                    text = f"dropped {self._unreported} log lines: {self.output} was not read"
                     self._unreported = 0
                     self.emit(logging.LogRecord("raftkv", logging.WARNING, "", 0, text, (), None))
                 self._changed.notify_all()
 
-    def _write(self, data: bytes) -> bool:
-        while data:
-            try:
-                data = data[os.write(self._descriptor, data) :]
-            except BlockingIOError:  # the parent has set O_NONBLOCK
-                select.select((), (self._descriptor,), ())
-            except OSError:
-                return False
-        return True
+
+def write_whole(descriptor: int, data: bytes) -> bool:
+    while data:
+        try:
+            data = data[os.write(descriptor, data) :]
+        except BlockingIOError:  # the parent has set O_NONBLOCK
+            select.select((), (descriptor,), ())
+        except OSError:
+            return False
+    return True
 
 
 def print_last_line(line: str) -> None:
     """Say why the process ends, after the log lines that are still waiting."""
-    for handler in logging.root.handlers:
-        if isinstance(handler, QueuedHandler):
+    queued = [one for one in logging.root.handlers if isinstance(one, QueuedHandler)]
+    for handler in queued:
+        if handler.output == STANDARD_ERROR:
             handler.add_line(line)
-            return
-    print(line, file=sys.stderr)
+        else:
+            handler.emit(logging.LogRecord("raftkv", logging.CRITICAL, "", 0, line, (), None))
+    if not any(handler.output == STANDARD_ERROR for handler in queued):
+        print(line, file=sys.stderr)

@@ -19,6 +19,7 @@ from raftkv.server.settings.flag_values import ConfigError, parse_duration_s, un
 from raftkv.server.settings.flags import RawConfig
 from raftkv.server.settings.following import read_following
 from raftkv.server.settings.log_place import describe_misplaced_log
+from raftkv.server.settings.log_settings import LogSettings, read_log_settings
 from raftkv.server.settings.workers_count import count_cores, read_workers_count
 from raftkv.store.upkeep.auto_compaction import Mode
 from raftkv.values import Member
@@ -143,6 +144,7 @@ class Config:
     cors: frozenset[str]
     host_whitelist: frozenset[str]
     log_level: str
+    log: LogSettings
     bcrypt_cost: int
     times_calls: bool
     """Whether metrics include the duration of calls."""
@@ -207,9 +209,7 @@ def check(raw: RawConfig) -> Config:
     client = _tls_files(raw, "")
     advertise_peer = _url_list(raw, "initial-advertise-peer-urls")
     heartbeat_ms, election_ms = _timing(raw)
-    level = raw.text("log-level")
-    if level not in LEVELS:
-        raise ConfigError(f"--log-level is {level!r}: give one of {', '.join(LEVELS)}")
+    level = _log_level(raw)
     listen_client = _listen(raw, "listen-client-urls", client)
     if raw.text("proxy") == "off":
         _check_advertised(raw)
@@ -249,6 +249,7 @@ def check(raw: RawConfig) -> Config:
         cors=_cors(raw),
         host_whitelist=_words(raw, "host-whitelist"),
         log_level=level,
+        log=read_log_settings(raw),
         bcrypt_cost=_bcrypt_cost(raw),
         times_calls=_choice(raw, "metrics", "basic", "extensive") == "extensive",
         slow_turn_s=_duration_s(raw, "experimental-warning-apply-duration"),
@@ -331,6 +332,13 @@ def _timing(raw: RawConfig) -> tuple[int, int]:
     return heartbeat_ms, election_ms
 
 
+def _log_level(raw: RawConfig) -> str:
+    level = raw.text("log-level")
+    if level not in LEVELS:
+        raise ConfigError(f"--log-level is {level!r}: give one of {', '.join(LEVELS)}")
+    return level
+
+
 def _quota_bytes(raw: RawConfig) -> int:
     given = raw.number("quota-backend-bytes")
     return NO_QUOTA_BYTES if given < 0 else given or QUOTA_BYTES_DEFAULT
@@ -389,9 +397,7 @@ def list_doubts(raw: RawConfig, config: Config) -> list[str]:
             "--peer-auto-tls with --peer-trusted-ca-file keeps members apart: no authority vouches "
             "for what they make themselves"
         )
-    outputs = _words(raw, "log-outputs") - {"default", "stderr", "stdout"}
-    if outputs:
-        doubts.append(f"--log-outputs {','.join(outputs)}: log lines go to standard error")
+    doubts += config.log.problems
     return doubts
 
 

@@ -264,12 +264,25 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
     ),
     "Logs, metrics and checks": (
         Flag("log-level", "info", "lowest severity to log: debug, info, warn or error"),
-        Flag("logger", "zap", "no effect: log lines go to standard error"),
+        Flag("logger", "zap", "no effect: see --log-outputs and --log-format"),
         Flag(
             "log-outputs",
             "default",
-            "no effect: 'default', 'stderr' and 'stdout' are accepted, but log lines always "
-            "go to standard error",
+            "where log lines go: a list of 'stderr', 'stdout' and files; 'default' and "
+            "'systemd/journal' mean 'stderr'",
+        ),
+        Flag(
+            "log-format",
+            "",
+            "'json' or 'console', with etcd's fields (default: text on standard error, and JSON "
+            "elsewhere)",
+        ),
+        Flag("enable-log-rotation", False, "rotate the one file in --log-outputs"),
+        Flag(
+            "log-rotation-config-json",
+            "",
+            "a JSON object with maxsize (MiB, default 100), maxage (days), maxbackups, localtime "
+            "and compress; by default all backups are kept",
         ),
         Flag(
             "audit-log",

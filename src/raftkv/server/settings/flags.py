@@ -6,6 +6,7 @@ Precedence as in etcd: with ``--config-file`` the file alone counts; else a flag
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
@@ -75,6 +76,16 @@ class RawConfig:
         return bool(self.values[name])
 
 
+_NEVER_REFUSED: Final = ("log-format", "enable-log-rotation", "log-rotation-config-json")
+"""Earlier releases took any value for these. ``log_settings`` warns of a bad one."""
+
+
+def _take_leniently(flag: Flag, value: object) -> Value:
+    if isinstance(flag.default, bool):
+        return not unserved.is_off(value and unquote(str(value)))
+    return json.dumps(value, default=str) if isinstance(value, dict) else unquote(str(value or ""))
+
+
 class _Settings:
     """What one source after the other says; the last word counts."""
 
@@ -90,7 +101,9 @@ class _Settings:
             ConfigError: it is refused, or its value makes no sense; names ``where``.
         """
         name = RENAMED.get(name, name)
-        if name in BY_NAME:
+        if (plain := name.removeprefix("experimental-")) in _NEVER_REFUSED:
+            self.given[plain] = _take_leniently(BY_NAME[plain], value)
+        elif name in BY_NAME:
             self.given[name] = _typed(BY_NAME[name], value, where)
         elif name in REFUSED:
             if not unserved.is_off(value):

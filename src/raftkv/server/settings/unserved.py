@@ -32,7 +32,6 @@ _STATIC: Final = "bootstrap is static"
 _COMPARED: Final = "members always compare what they applied"
 _LEASES: Final = "what is left of leases is always noted"
 _OWN_SLICES: Final = "the backend chooses its own slices"
-_TO_STDERR: Final = "log lines go to standard error"
 _TRACES: Final = "no traces are sent"
 _WIRE: Final = "the protocol among members has limits of its own"
 WITHOUT_EFFECT: Final[dict[str, str]] = {
@@ -68,15 +67,12 @@ WITHOUT_EFFECT: Final[dict[str, str]] = {
     "enable-distributed-tracing": _TRACES,
     "enable-lease-checkpoint": _LEASES,
     "enable-lease-checkpoint-persist": _LEASES,
-    "enable-log-rotation": _TO_STDERR,
     "enable-pprof": "there is no Go runtime to profile",
     "feature-gates": "none of etcd's features is switched here",
     "grpc-additional-server-options": "there is no gRPC library to tune",
     "initial-corrupt-check": _COMPARED,
     "initial-election-tick-advance": "a start waits one election timeout at most",
-    "log-format": _TO_STDERR,
     "log-package-levels": "use --log-level",
-    "log-rotation-config-json": _TO_STDERR,
     "max-learners": "one learner at a time",
     "memory-mlock": "the kernel decides what stays in memory",
     "next-cluster-version-compatible": "members agree on a level by themselves",

@@ -50,6 +50,8 @@ TXNS: Final = 14
 """Transactions that write, with what they say (``etcdwire.usual_txn``) in place of None."""
 STRAIN: Final = 15
 """Seconds by which its loop was late, and callers for whom it had no descriptor since the last one."""
+LOG: Final = 16
+"""The fields of a log record."""
 
 # From the member
 ANSWER: Final = 20

@@ -20,6 +20,7 @@ from raftkv.server.process.python import list_module_command
 from raftkv.server.process.standard_error import DroppedLines
 from raftkv.server.process.throttle import Throttle
 from raftkv.server.settings.config import Config
+from raftkv.server.settings.log_settings import LogSettings
 from raftkv.server.sockets.connection import AcceptMetrics, Plane
 from raftkv.server.sockets.listeners import Bound
 from raftkv.server.sockets.outbox import Outbox
@@ -64,6 +65,7 @@ def make_settings(
         unary_methods=frozenset(UNARY_BY_PATH),
         log_level=config.log_level,
         tls_contents=tls_contents,
+        forwards_log=config.log != LogSettings(),
     )
 
 
@@ -240,6 +242,8 @@ class _Worker:
             metrics.sent_bytes += sent
         elif kind == f.STRAIN:
             self._note_strain(*f.load_values(body))
+        elif kind == f.LOG:
+            logging.root.handle(logging.makeLogRecord(*f.load_values(body)))
         elif kind == f.READY:
             self.is_ready = True
             self._pool.hand_over_waiting()

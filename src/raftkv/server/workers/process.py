@@ -61,6 +61,29 @@ def run(link_fd: int, door_fd: int) -> None:
     loop.run_forever()
 
 
+class _ForwardingHandler(logging.Handler):
+    """Only one process may write and rotate a log file."""
+
+    def __init__(self, link: Link) -> None:
+        super().__init__()
+        self._link = link
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.format(record)  # it fills in the message and the traceback
+        names = (
+            "name",
+            "levelno",
+            "levelname",
+            "filename",
+            "lineno",
+            "created",
+            "msecs",
+            "exc_text",
+        )
+        fields = {name: getattr(record, name) for name in names} | {"msg": record.message}
+        self._link.send(f.pack_values(f.LOG, 0, 0, fields))
+
+
 class _Worker:
     def __init__(self, loop: asyncio.AbstractEventLoop, door: socket.socket) -> None:
         self._loop = loop
@@ -114,6 +137,8 @@ class _Worker:
         elif kind == f.SETTINGS:
             self._settings = pickle.loads(body)  # noqa: S301 - our own member's
             start_logging(self._settings.log_level)
+            if self._settings.forwards_log:
+                logging.root.handlers = [_ForwardingHandler(self._link)]
             self._gathering = Gathering(self._link, self._settings)
             self._begin()
         elif kind == f.RELOAD:

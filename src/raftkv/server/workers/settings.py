@@ -24,3 +24,5 @@ class WorkerSettings:
     log_level: str
     tls_contents: Mapping[str, bytes]
     """Of the files in ``tls``, as the member last accepted them."""
+    forwards_log: bool = False
+    """Whether the member writes the worker's log lines, because they do not just go to standard error."""

@@ -149,7 +149,7 @@ def test_what_is_unknown_or_ignored_is_said(tmp_path: Path) -> None:
     (tmp_path / "c").write_text("name: m0")
     _, warnings = settle(f"--config-file={tmp_path}/c", "--name", "x")
     assert "--config-file counts alone: --name changes nothing" in warnings
-    _, warnings = settle("--peer-cert-allowed-cn=a", "--log-outputs=/var/log/x", "--enable-pprof")
+    _, warnings = settle("--peer-cert-allowed-cn=a", "--log-format=xml", "--enable-pprof")
     assert "--peer-cert-allowed-cn has no effect" in warnings
     assert "log lines go to standard error" in warnings
     _, warnings = settle("--peer-auto-tls", "--peer-trusted-ca-file=ca.crt")
