@@ -437,7 +437,7 @@ class Site:
 def play(name, steps):
     store = Store()
     with tempfile.TemporaryDirectory() as home, pytest.MonkeyPatch.context() as patch:
-        for module in (saving, forks, pruning, reading, writing, uploading):
+        for module in (saving, forks, reading, writing, uploading):
             patch.setattr(module, "time", SimpleNamespace(time=lambda: store.now_s))
         patch.setattr(repositories, "locate", lambda url: Location(store, "", url))
         sites = [Site(store, "etcd", Path(home, "0")), Site(store, name, Path(home, "1"))]
