@@ -226,9 +226,9 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
 
 def save_for_nine_days(shell, folder, commands):
     """All machines save into one repository, which keeps a snapshot of each of the last seven days."""
-    today = time.time()
+    today = time.time() + 8 * DAY_S  # the certificates are not valid in the past
     for days, command in [(8, 0), *((7 - day, day % 3) for day in range(8)), (0, 0), (0, 2)]:
-        shifted = commands[command].replace("; exec ", f"; exec faketime -f -{days}d ")
+        shifted = commands[command].replace("; exec ", f"; exec faketime -f +{8 - days}d ")
         saved = shell.run(shifted)
         assert saved.returncode == 0, saved.stdout
     assert [path.name for path in (folder / "backups").iterdir()] == ["etcd"]
