@@ -50,18 +50,29 @@ class Stalls:
     def _is_stuck(self, progress: Mapping[MemberId, Progress]) -> bool:
         """A follower that catches up would have to begin again under another leader."""
         matched = sum([min(one.match, self._index) for one in progress.values()])
-        is_sending = self._state.congested_ticks > 0 or any(
-            one.state is ProgressState.SNAPSHOT for one in progress.values()
+        is_sending = self._state.congested_ticks > 0 or (
+            not self._is_overdue and any(map(_needs_files, progress.values()))
         )
         self._stuck_ticks = 0 if is_sending or matched != self._matched else self._stuck_ticks + 1
         self._matched = matched
         return self._stuck_ticks >= self._state.settings.unsound_ticks
 
     def _may_others_commit(self, progress: Mapping[MemberId, Progress]) -> bool:
-        """A voter that this leader does not hear may still reach the others."""
+        """Under another leader, a voter may do well that this one does not hear or cannot supply."""
         able = [
             member
             for member, one in progress.items()
-            if one.match >= self._index or not (one.is_active or one.was_active)
+            if one.match >= self._index
+            or _needs_files(one)
+            or not (one.is_active or one.was_active)
         ]
         return has_quorum(self._state.voters, able)
+
+    @property
+    def _is_overdue(self) -> bool:
+        return self._state.outputs.sync_wait_ticks >= self._state.settings.unsound_ticks
+
+
+def _needs_files(follower: Progress) -> bool:
+    """Whether it waits for a snapshot or for trimmed entries, which come from the leader's disk."""
+    return follower.state is ProgressState.SNAPSHOT or follower.reading_after >= 0

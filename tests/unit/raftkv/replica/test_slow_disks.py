@@ -71,6 +71,19 @@ def test_a_hung_leader_gives_way_to_voters_that_it_does_not_hear_once_it_is_unso
     assert views(cluster, 1).leader_id != 1
 
 
+@pytest.mark.parametrize("is_hung", [True, False])
+def test_a_leader_stays_for_a_snapshot_only_if_its_disk_works(is_hung):
+    cluster = start("isolate 3", size="3 retain_entries=0 hold_entries=0")
+    cluster.run("propose 1 a\nstabilize\n" * 3)
+    wait(cluster, 30)
+    cluster.run("flush 1\nrejoin 3")
+    assert "1 wants to send its state to 3" in wait(cluster, 5)
+    cluster.run("hold 1" if is_hung else "isolate 2")
+    cluster.run("propose 1 b")
+    wait(cluster, 3 * UNSOUND_TICKS)
+    assert (views(cluster, 1).term > 2) == is_hung
+
+
 def test_a_sync_is_overdue_only_while_an_entry_waits_for_it():
     cluster = start("hold 3")
     wait(cluster, 2 * UNSOUND_TICKS)
