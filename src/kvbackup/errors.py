@@ -11,8 +11,8 @@ class BackupError(ArchiveError):
 class UnreadableError(BackupError):
     """An object is damaged, or the key does not open it. Other objects may still be readable."""
 
-    def __init__(self, name: str, reason: str) -> None:
-        super().__init__(f"{name} {reason}")
+    def __init__(self, name: str, reason: str, root: str = "") -> None:
+        super().__init__(f"{root}{name} {reason}")
         self.name = name
 
 
@@ -54,6 +54,8 @@ class Terms:
     """How to read an object that has an earlier key, if not by `set_key`."""
     restore: str = "restore {}"
     """The command that restores a state, given the words that name it."""
+    root: str = ""
+    """What makes a URL of an object's name."""
 
 
 PLAIN_TERMS = Terms()

@@ -45,7 +45,14 @@ def save_snapshot(
     keeps_key = state is KeyState.SAME or not (is_key_new or repository.encrypts)
     if keeps_key:
         repository.adopt_key(is_new=False)
-    snapshot_id, history = upload()
+    try:
+        snapshot_id, history = upload()
+    except OSError as error:
+        kept = "; the repository's key has not changed" if is_key_new else ""
+        raise BackupError(
+            f"cannot write the snapshot in {scratch.parent}: {error.strerror or error}; free space "
+            f"there, or set TMPDIR to another folder{kept}"
+        ) from error
     if not keeps_key:
         try:
             repository.adopt_key(is_new=is_key_new)

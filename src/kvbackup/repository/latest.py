@@ -36,9 +36,9 @@ def choose_latest(
     for history in _list_later(chosen):
         if chosen.order.ends[history]:
             raise BackupError(
-                f"the current history's changes, in {repository.folder}/"
-                f"{layout.CHANGES}/{history}, have no snapshot of this cluster to continue: for the "
-                f"earlier state, use {_name_end(repository, chosen)}"
+                f"the current history's changes, in {repository.terms.root}{repository.folder}/"
+                f"{layout.CHANGES}/{history}, have no snapshot of this cluster to continue: take one "
+                f"now, or for the earlier state, use {_name_end(repository, chosen)}"
             )
     if ends := account.list_unaccounted(chosen, continued):
         raise BackupError(_describe_choice(repository, continued, chosen, ends))
@@ -137,9 +137,11 @@ def list_doubts(repository: Reader, chosen: Restorable, retention: Retention) ->
             f"{_name_end(repository, other)}; for that snapshot, use {_name_end(repository, chosen)}"
         )
     if other and other.last_revision > chosen.last_revision:
+        is_own = other.base.cluster == chosen.base.cluster
+        who = "it went further before a rebuild" if is_own else "another cluster here went further"
         yield (
-            f"the latest cluster ends at revision {chosen.last_revision}, and another "
-            f"cluster here went further: for its data, use {_name_end(repository, other)}"
+            f"the latest cluster ends at revision {chosen.last_revision}, and {who}: "
+            f"for {'that' if is_own else 'its'} data, use {_name_end(repository, other)}"
         )
     if ended := _describe_ended(chosen):
         yield f"{ended}: this is the last state before it"

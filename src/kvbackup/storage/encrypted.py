@@ -122,9 +122,9 @@ class EncryptedStorage(Storage):
     def refuse_key(self, name: str) -> UnreadableError:
         """Return the error for an object that no key fits."""
         if not self._keys:
-            return UnreadableError(name, f"is encrypted: {self._terms.set_key}")
+            return UnreadableError(name, f"is encrypted: {self._terms.set_key}", self._terms.root)
         remedy = self._terms.add_key or self._terms.set_key
-        return UnreadableError(name, f"is encrypted with another key: {remedy}")
+        return UnreadableError(name, f"is encrypted with another key: {remedy}", self._terms.root)
 
     @contextmanager
     def _explaining(self, name: str) -> Iterator[None]:

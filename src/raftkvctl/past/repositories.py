@@ -132,7 +132,7 @@ def open_folder(location: Location, folder: str, keys: Sequence[str]) -> Reader:
 
 
 def _choose_terms(location: Location) -> Terms:
-    return replace(TERMS, snapshot=location.root + "{}")
+    return replace(TERMS, snapshot=location.root + "{}", root=location.root)
 
 
 def open_for_writing(url: str, arguments: argparse.Namespace) -> tuple[Repository, str]:

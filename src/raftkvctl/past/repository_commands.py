@@ -19,6 +19,7 @@ from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention, parse_window
 from kvbackup.saving import save_snapshot
 from kvclient import Client, KvClientError, Unavailable
+from kvclient.archive.chain import find_end
 from kvclient.archive.errors import ArchiveError, DivergedError
 from kvclient.archive.following import NAMESPACE, look_at_any
 from kvclient.archive.proxies import has_namespace
@@ -172,6 +173,9 @@ class _Supervisor:
                 raise BackupError(
                     "the cluster has left its history, and its last changes are not archived: save a snapshot"
                 ) from error
+            history = name_history(wanted.branch_of, self._archiver.options.branch)
+            end = find_end(self._repository.list_segments(history))
+            say(f"Archived up to revision {end}" if end else "No changes are archived yet")
 
     def _switch(self, ended: ArchiverOptions, branch: str) -> ArchiverOptions:
         folder = self._home / SPOOL / name_history(ended.branch_of, ended.branch)

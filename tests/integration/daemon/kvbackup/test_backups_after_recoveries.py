@@ -206,6 +206,7 @@ def test_an_archiver_that_is_stopped_at_once_takes_its_backlog(operator, is_plai
     with operator.start("archive", *(("changes", "--rev=2") if is_plain else (saved,))) as process:
         assert any("Archiving changes" in line for line in process.stderr)
         process.terminate()
+        assert f"Archived up to revision {last}\n" in process.stderr.read()
         assert process.wait(60) == 128 + signal.SIGTERM
     assert operator.restore(saved, *["--changes=changes"] * is_plain) == operator.digest(last)
 

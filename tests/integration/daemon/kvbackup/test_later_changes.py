@@ -188,6 +188,9 @@ def test_a_failed_change_of_the_key_leaves_the_former_one_working(operator):
             command, env=operator.environment, cwd=operator.home, capture_output=True, check=False
         )
         assert (failed.returncode, b"too large" in failed.stderr) == (1, True), failed.stderr
+        assert (
+            b"set TMPDIR to another folder; the repository's key has not changed" in failed.stderr
+        )
         last = operator.archive("k", "with the former key")
         operator.run("snapshot", "save", operator.url)
     operator.run(*change)
