@@ -263,7 +263,7 @@ class Container:
             except subprocess.TimeoutExpired:
                 return False
             return True
-        if process_start(self.pid) != self.started:
+        if not self.pid or process_start(self.pid) != self.started:
             return True
         handle = open_pidfd(self.pid)
         try:

@@ -188,6 +188,7 @@ def test_a_crash_is_a_power_cut(harbour: jubilant.Juju) -> None:
     with pytest.raises(jubilant.CLIError) as refusal:
         harbour.cli("fault", "clock", "barge/1", "--by=+1h")
     assert "machine 1 is down" in refusal.value.stderr
+    harbour.cli("fault", "crash", "barge/1")  # it is off already
     harbour.cli("fault", "start", "barge/1")
     harbour.wait(jubilant.all_agents_idle, delay=0.1)
     assert inside(harbour, "barge/1", "cut -d. -f1 /proc/uptime; stat -c %Y /proc/1") != before

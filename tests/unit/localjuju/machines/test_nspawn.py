@@ -21,3 +21,10 @@ def test_a_process_that_ends_while_it_is_looked_at_is_not_a_machines_init(
     container = nspawn.Container(tmp_path, "tag", "machine")
     container.pid = supervisor
     assert container._find_leader() == 0
+
+
+def test_a_machine_that_is_off_can_lose_power_again(tmp_path):
+    """`juju fault new-address` begins with that."""
+    container = nspawn.Container(tmp_path, "test", "off")
+    container.crash()
+    assert not container.is_up()
