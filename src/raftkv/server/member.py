@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import secrets
 import ssl
@@ -111,7 +112,8 @@ class LocalMember:
         self.peers.close()
         self.driver.withdraw(reason)
         self.api.dispatcher.end_streams_except_snapshots()
-        self.systemd.announce_final(reason)
+        number = errno.EIO if reason.endswith(OVERWRITTEN) else errno.ESTALE
+        self.systemd.announce_final(reason, number)
 
     def stop(self) -> None:
         """Take no more turns. Call it on the event loop."""

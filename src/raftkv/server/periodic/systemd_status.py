@@ -25,8 +25,10 @@ class SystemdStatus:
     def announce_ready(self) -> None:
         notify_systemd("READY=1")
 
-    def announce_final(self, status: str) -> None:
-        """Show this until the process ends."""
+    def announce_final(self, status: str, error_number: int = 0) -> None:
+        """Show this until the process ends. Programs read the number, as `StatusErrno`."""
+        if error_number:
+            notify_systemd(f"ERRNO={error_number}")
         self._final = status
         self.update()
 

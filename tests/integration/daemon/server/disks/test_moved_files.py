@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import shutil
@@ -89,6 +90,7 @@ def test_a_member_whose_directory_was_swapped_keeps_every_write(tmp_path: Path) 
             (tmp_path / "backup").rename(place)
             before = describe_files(place)
             wait_for(lambda: list_statuses(heard)[-1].startswith("files moved"), 5, "it notices")
+        assert f"ERRNO={errno.ESTALE}" in heard
         heard.clear()
         assert "raftkvctl snapshot save" in member.log.read_text()
         with cluster.client() as client:
