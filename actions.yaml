@@ -438,7 +438,8 @@ rebuild-cluster:
     Raft log then starts a new cluster from its own data. The other members move their data to a
     backup directory and join the new cluster. The rebuild waits for every unit in the model, so
     first start or force-remove any unit that is down. The action fails if the cluster still has a
-    quorum.
+    quorum. If only other units can see that quorum, their members keep running, and the rebuild is
+    called off.
   params:
     confirm:
       type: [string, number]
@@ -447,7 +448,7 @@ rebuild-cluster:
     cancel:
       type: boolean
       default: false
-      description: Cancel a rebuild that is still waiting for units.
+      description: Cancel a rebuild that is still waiting for units, or clear the note of one that was called off.
   additionalProperties: false
 adopt-data:
   description: |

@@ -203,7 +203,8 @@ options:
       Remove a member from the cluster after this long without contact. Write one number with `s`,
       `m` or `h`, such as `90m` or `24h`. The minimum is `1m`; choose a time well above that of a
       reboot. If empty, the charm removes no member whose unit still exists. The charm keeps at
-      least three voters, and never removes the member of a paused unit. If the machine returns, its
+      least three voters, and never removes the member of a paused unit or one that the Raft leader
+      hears from. After `systemctl stop`, the time begins 16 minutes later. If the machine returns, its
       unit rejoins with a fresh copy of the data.
   auth-enabled:
     type: boolean

@@ -39,7 +39,7 @@ PARTS = {
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
     "charm-upgrades": _charm("upgrades first_release adoption"),
-    "charm-repairs": _charm("self_healing dead_machines"),
+    "charm-repairs": _charm("self_healing dead_machines unreachable"),
     "charm-by-hand": _charm("runbooks_* users_by_hand changed_machines"),
     "charm-sweep-alone": _charm("sweep_alone"),
     "charm-sweep-paused": _charm("sweep_paused"),

@@ -1,4 +1,4 @@
-"""Causes of an outage that lie in the machines: their addresses, clocks and root disks.
+"""Causes of an outage that lie in the machines: their addresses, clocks, memory and root disks.
 
 The status names them before their symptoms, which look like those of dead machines.
 """
@@ -7,15 +7,22 @@ import datetime as dt
 from collections.abc import Iterator
 from dataclasses import replace
 
+from etcd_charm.cluster import crashes
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.crashes import Kill
+from etcd_charm.cluster.facts import Facts, name_member
 from etcd_charm.cluster.members.moving import list_moves
 from etcd_charm.cluster.urls import host_of
 
 
 def list_causes(facts: Facts) -> list[Condition]:
     """Return what this unit can see of them."""
-    return [*_list_new_address(facts), *_list_clocks(facts), *_list_root_disk(facts)]
+    return [
+        *_list_new_address(facts),
+        *_list_clocks(facts),
+        *_list_memory(facts),
+        *_list_root_disk(facts),
+    ]
 
 
 def _list_new_address(facts: Facts) -> Iterator[Condition]:
@@ -26,7 +33,7 @@ def _list_new_address(facts: Facts) -> Iterator[Condition]:
     listed = {host_of(url) for one in view.members for url in one.peer_urls} if view else set()
     moves = {url for url in list_moves(facts) if host_of(url) not in listed}
     moved = [peer.unit for peer in facts.peers if peer.peer_url in moves]
-    moved += [facts.unit] if facts.engine.is_listed_elsewhere else []
+    moved += [facts.unit] if facts.engine.membership.is_listed_elsewhere else []
     text = f"new address on {', '.join(sorted(moved))}"
     if moved and facts.settings.engine == "etcd":
         yield Code.ADDRESSES_CHANGED.report(f"{text}, and no quorum")
@@ -38,6 +45,11 @@ def _list_new_address(facts: Facts) -> Iterator[Condition]:
 def _list_clocks(facts: Facts) -> Iterator[Condition]:
     """Suspect this machine's clock if it disagrees with all others, and otherwise theirs."""
     names = sorted(one.name for one in facts.other_voters if one.has_untimely_certificate)
+    if facts.view is None:
+        urls = {peer.unit: peer.client_url for peer in facts.peers} | {
+            facts.unit: facts.serving_url
+        }
+        names = sorted(name_member(unit) for unit in urls if urls[unit] in facts.untimely_urls)
     if not names or facts.clock_error:
         return
     problem = f"certificate of {', '.join(names)} expired or not yet valid"
@@ -50,7 +62,24 @@ def _list_clocks(facts: Facts) -> Iterator[Condition]:
         )
 
 
+def _list_memory(facts: Facts) -> Iterator[Condition]:
+    """Name memory if the member keeps being killed. Only with cgroup v2 does systemd know who did it."""
+    engine, limit_bytes = facts.engine, facts.settings.memory_limit_bytes
+    is_looping = engine.process.is_crashing or crashes.is_looping(
+        engine.process.crashes_s, facts.now_s
+    )
+    if engine.process.killed_by is None or not is_looping:
+        return
+    text = f"{facts.unit} runs out of memory: the kernel's OOM killer ends its member"
+    if engine.process.killed_by is Kill.SIGNAL:
+        text = f"the member of {facts.unit} keeps being killed, probably for lack of memory (see dmesg)"
+    remedy = "free or add memory"
+    if limit_bytes:
+        remedy = f"raise memory-limit, which is {limit_bytes >> 20}M"
+    yield Code.OUT_OF_MEMORY.report(text, remedy=remedy)
+
+
 def _list_root_disk(facts: Facts) -> Iterator[Condition]:
     """Without room there, systemd cannot create the private /tmp that a start needs."""
-    if facts.engine.disk.is_root_full and not facts.engine.is_ready:
+    if facts.engine.disk.is_root_full and not facts.engine.process.is_ready:
         yield Code.WRITE_FAILED.report(f"root disk of {facts.unit} full")

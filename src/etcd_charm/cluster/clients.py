@@ -22,6 +22,8 @@ class UserSpec:
     """An action issued its certificate. Once the user exists, only people change its roles."""
     last_roles: tuple[str, ...] | None = None
     """The roles that such a user was last seen with. Empty if it is locked out, `None` if it is new."""
+    was_created: bool = False
+    """The present data has had such a user. If it lacks it now, a person has deleted it."""
     is_newer_than_data: bool = False
     """The cluster lacks such a user because a restored snapshot predates it."""
 

@@ -36,6 +36,11 @@ class Code(enum.Enum):
         "Fewer than a majority of the members answer. The cluster takes no writes.",
         "Start the missing machines. If they are lost, run `rebuild-cluster`.",
     )
+    ISOLATED = (
+        Level.BLOCKED,
+        "This unit reaches no majority, and other units have just confirmed that they have a quorum.",
+        Shown("repair its network; do not rebuild"),
+    )
     DATA_LOST = (Level.BLOCKED, "No unit has usable data of the cluster.", Shown("run restore"))
     BOOTSTRAP_LOST = (
         Level.BLOCKED,
@@ -83,6 +88,11 @@ class Code(enum.Enum):
         Level.BLOCKED,
         "The machine has a new address. etcd needs a quorum to record it, and has none.",
         Shown("restore the old addresses, or start all machines and run rebuild-cluster"),
+    )
+    OUT_OF_MEMORY = (
+        Level.BLOCKED,
+        "The member keeps being killed, as the kernel's OOM killer does when memory runs out.",
+        Shown("{remedy}"),
     )
     CRASH_LOOP = (
         Level.BLOCKED,
@@ -271,6 +281,16 @@ class Code(enum.Enum):
         "The cluster serves, but a member is down, cut off or out of disk space.",
         "Repair or replace that unit before another one fails.",
     )
+    DISK_STALLED = (
+        Level.WAITING,
+        "An entry has waited 10 s for its log sync on a member. No other member is stopped if the quorum would need that one.",
+        "Check that machine's disk, or replace the unit.",
+    )
+    UPGRADE_POSTPONED = (
+        Level.WAITING,
+        "A full disk or a network fault has interrupted the checks of a new engine. The previous one runs.",
+        "Remove the cause. The unit tries again up to three times, and after that on `resume-refresh`.",
+    )
     NO_LEADER = (
         Level.WAITING,
         "A majority of the members run, but they have no leader or answer too slowly.",
@@ -405,6 +425,16 @@ class Code(enum.Enum):
         Level.ACTIVE,
         "The last restore did not happen. The cluster has its former data.",
         "Restore again, or clear the note with `restore cancel=true`.",
+    )
+    REBUILD_CALLED_OFF = (
+        Level.ACTIVE,
+        "In the last day, a rebuild ended before a survivor served alone.",
+        "If a quorum exists, repair the network. Otherwise rebuild again. `rebuild-cluster cancel=true` clears the note.",
+    )
+    COMPILED_DROPPED = (
+        Level.ACTIVE,
+        "The compiled engine failed its checks on this unit, which runs the interpreted one.",
+        "Nothing is needed. The next version of the charm tries its own compiled engine.",
     )
 
     def __init__(self, level: Level, meaning: str, remedy: str) -> None:

@@ -1,5 +1,6 @@
 """What the times of a member's crashes say about it."""
 
+import enum
 from collections.abc import Sequence
 from typing import Final
 
@@ -10,6 +11,13 @@ RECENT_S: Final = 60
 """Only one crash a minute triggers a hook, so a unit polls for this long after each."""
 POLL_S: Final = 15
 STABLE_S: Final = 10
+
+
+class Kill(enum.Enum):
+    """What can end a member from outside, without last words."""
+
+    OUT_OF_MEMORY = enum.auto()
+    SIGNAL = enum.auto()
 
 
 def are_repeated(crashes_s: Sequence[int]) -> bool:
@@ -27,3 +35,9 @@ def have_ended(crashes_s: Sequence[int], now_s: int) -> bool:
     if len(crashes_s) <= 1:
         return False
     return now_s - crashes_s[-1] >= max(STABLE_S, 2 * (crashes_s[-1] - crashes_s[-2]))
+
+
+def is_looping(crashes_s: Sequence[int], now_s: int) -> bool:
+    """Whether the member has just crashed several times in a row, and is likely to again."""
+    is_rapid = len(crashes_s) >= REPEATED and is_recent(crashes_s[: 1 - REPEATED], now_s)
+    return is_rapid and not have_ended(crashes_s, now_s)

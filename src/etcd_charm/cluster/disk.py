@@ -7,6 +7,8 @@ DISK_FULL_BYTES = 64 << 20
 DISK_FULL_INODES = 16
 """A log goes on in new files, and an engine that finds none gives up some of its own."""
 DISK_LOW_PERCENT = 10
+SCRATCH_BYTES = 192 << 20
+"""A member that starts allocates up to two segments of its log, and needs free space beside them."""
 
 
 @frozen
@@ -24,6 +26,8 @@ class Disk:
     """It is the machine's own, whatever storage is attached."""
     is_root_full: bool = False
     """The data is on storage, and the machine's own disk is full."""
+    lacks_scratch_space: bool = False
+    """The machine's own disk is too full for the pre-flight test of an engine."""
 
     @property
     def is_bad(self) -> bool:

@@ -7,24 +7,38 @@ cluster, and whose turn it is to restart.
 
 import enum
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import NewType
 
 from etcd_charm.cluster.backups.records import BackupFacts, SnapshotRecord
 from etcd_charm.cluster.clients import AuthHistory, ClientFacts, UserSpec
 from etcd_charm.cluster.conditions import Condition
-from etcd_charm.cluster.damage import AccessRepair, Damage, Repairs
+from etcd_charm.cluster.damage import AccessRepair
 from etcd_charm.cluster.disk import Disk
-from etcd_charm.cluster.identity import Identity
+from etcd_charm.cluster.machine_facts import (
+    BuildFacts,
+    CertificateFacts,
+    Counters,
+    MembershipFacts,
+    ProcessFacts,
+    StorageFacts,
+)
 from etcd_charm.cluster.manual_work import ManualWork
+from etcd_charm.cluster.names import UnitName as UnitName  # noqa: PLC0414 - part of every fact
 from etcd_charm.cluster.notices import ClusterIdChange, Notices
+from etcd_charm.cluster.operations.rebuild.state import (
+    Rebuild,
+    RebuildFacts,
+    RebuildFailure,
+    RebuildStep,
+)
+from etcd_charm.cluster.operations.restore.state import Restore, RestoreFacts, RestoreStep
+from etcd_charm.cluster.operations.tables import Operation, Work
+from etcd_charm.cluster.operations.trial.state import Upgrade
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.urls import host_of
 from etcd_charm.cluster.usage import Usage
 from etcdwire.data_classes import frozen
-
-UnitName = NewType("UnitName", str)
-"""A unit as Juju names it: `etcd/0`."""
 
 MemberId = NewType("MemberId", int)
 """A member as the engine names it: 64 bits, written as hexadecimal everywhere outside."""
@@ -51,54 +65,6 @@ class Claim:
     token: str
     engine: str = "raftkv"
     """Data of one engine is nothing to the other, so the founder's choice binds all."""
-
-
-@frozen
-class Restore:
-    """A restore under way: the unit that has the new data ready, and its cluster's token."""
-
-    restore_id: str
-    unit: UnitName
-    token: str
-    gathers: bool = False
-    """Members stop when all units have heard of the restore; earlier charms stop at once."""
-    ordered_s: int = 0
-    """When the operator asked for it; 0 where an earlier charm recorded it."""
-    is_cancelled: bool = False
-    """An operator gave it up on another unit: this one does, unless it has swapped its data."""
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class LogPosition:
-    """The end of a member's log: who has the highest has every write that was acknowledged."""
-
-    term: int = 0
-    index: int = 0
-
-
-@frozen
-class Rebuild:
-    """A rebuild under way, and the survivor once it is known."""
-
-    rebuild_id: str
-    unit: UnitName = UnitName("")
-    units: frozenset[UnitName] = frozenset()
-    """Who was in the model when it was ordered; empty if an earlier charm ordered it."""
-    term: int = 0
-    """The last term in the survivor's log before it continued alone."""
-
-    def name_survivor(self, unit: UnitName, term: int) -> "Rebuild":
-        """Return the rebuild with its survivor."""
-        return Rebuild(self.rebuild_id, unit, self.units, term)
-
-
-class RebuildState(enum.Enum):
-    """How far this machine is with the last rebuild."""
-
-    NONE = "none"
-    STOPPED = "stopped"
-    REBUILT = "rebuilt"
-    FAILED = "failed"
 
 
 @frozen
@@ -130,49 +96,12 @@ class Access:
     """Create every missing user of a certificate that is not known to be locked out."""
 
 
-class RestoreState(enum.Enum):
-    """How far the last restore on a machine came."""
-
-    NONE = "none"
-    READY = "ready"
-    """The new data is next to the old data and has been verified."""
-    RESTORED = "restored"
-    FAILED = "failed"
-    """It did not serve; the former data is back."""
-
-
 @frozen
 class Turn:
     """The right to restart: one unit at a time. The number identifies the turn."""
 
     unit: UnitName
     number: int
-
-
-@frozen
-class Upgrade:
-    """The engine that a machine starts, and the one that it is to start.
-
-    A build has the same name on every machine.
-    """
-
-    current: str = ""
-    current_version: str = ""
-    staged: str = ""
-    staged_version: str = ""
-    is_on_trial: bool = False
-    """A hook has started the staged build, and was cut short before its verdict."""
-    failure: str = ""
-    """Why the staged build has failed here."""
-    attempt: int = 0
-    """In which attempt it did: see `Refresh`."""
-    is_rollback: bool = False
-    """The staged build is older than the current one."""
-
-    @property
-    def is_pending(self) -> bool:
-        """Whether the staged build is not known to work here yet."""
-        return self.staged != self.current or self.is_on_trial
 
 
 @frozen
@@ -215,9 +144,9 @@ class PeerUnit:
     zone: str = ""
     """The availability zone of its machine."""
     rotation_step: str = ""
-    rebuild_step: str = ""
-    restore_step: str = ""
-    """The restore that the unit takes part in, and how far it is: `a1b2 stopped`."""
+    rebuild_step: RebuildStep | None = None
+    restore_step: RestoreStep | None = None
+    restore_problem: str = ""
     has_bad_disk: bool = False
     """Whether the disk of its data takes no more: it is full, or read-only."""
     is_paused: bool | None = None
@@ -229,15 +158,20 @@ class PeerUnit:
     has_not_started: bool = False
     """Its member tries to start with the present files, and has not come to answer."""
     is_crashing: bool = False
-    """See `EngineFacts`."""
+    """See `ProcessFacts`."""
     internal_error: str = ""
-    """See `EngineFacts`."""
+    """See `ProcessFacts`."""
     upgrade: Upgrade = Upgrade()
     """Empty for a unit of an earlier charm."""
     has_unlisted_data: bool = False
     """It has data of the cluster that came with its storage, and no id of a member to show yet."""
     reached: frozenset[str] = frozenset()
     """The URLs to which other members are about to move, and that take its connections."""
+    quorum_asked_s: int = 0
+    quorum_answers: Mapping[str, int] = field(default_factory=dict)
+    """Its question whether a quorum exists, and the questions of others that it confirms: `isolation`."""
+    stopped_by_hand_s: int = 0
+    """When a person stopped its member or last changed the data, by its own clock: see `dead`."""
 
 
 class DataState(enum.Enum):
@@ -256,84 +190,35 @@ class DataState(enum.Enum):
     UNMOUNTED = "unmounted"
     """The directory is there and what was mounted on it is not."""
     DAMAGED = "damaged"
-    """A member of this cluster that cannot use its data: see `EngineFacts.damage`."""
+    """A member of this cluster that cannot use its data: see `StorageFacts.damage`."""
 
 
 @frozen
 class EngineFacts:
-    """The engine on this machine."""
+    """The engine on this machine: what most decisions read, then the parts that a few do."""
 
     is_running: bool = False
-    is_ready: bool = True
-    """Whether it has served since it was started; without a quorum it cannot begin to."""
-    is_crashing: bool = False
-    """It ends again and again before it is ready."""
-    crashing_since_s: int = 0
-    crashes_s: tuple[int, ...] = ()
-    """The times of its last crashes."""
-    manual: ManualWork = ManualWork()
-    notices: Notices = field(default_factory=dict)
-    has_lost_address: bool = False
-    """It was started for an address that the machine no longer has."""
-    is_listed_elsewhere: bool = False
-    """The member list last had it at such an address."""
-    is_stuck: bool = False
-    """Its process has run for a minute, and is still not ready."""
-    internal_error: str = ""
-    """The request that it answers with an internal error, and that error."""
-    upgrade: Upgrade = Upgrade()
-    no_quorum_since_s: int = 0
-    """Since when every look of this unit has found no quorum, after the member's last start; else 0."""
-    start_progress: str = ""
-    """What an engine that is not ready yet says of its start."""
-    is_locked: bool = False
-    """It serves plain http, and its data has auth on: it refuses the charm, and all without a password."""
     is_paused: bool = False
     """An operator has stopped it and wants it to stay stopped."""
+    data: DataState = DataState.NEW
     client_url: str = ""
     """Where the running engine listens: the options may have changed since it was started."""
-    etcd_version: str = ""
-    """Of the etcd that would start or restart next; empty for raftkv, whose versions all mix."""
-    has_former_copy: bool = False
-    """The data was moved to other storage, and the copy from before is still there."""
-    is_homeless: bool = False
-    """This machine has taken up no data yet: what there is came with its storage."""
-    outlived: str = ""
-    """The last rebuild after which a quorum listed the member of this data, on whichever machine."""
-    disk: Disk = Disk()
-    usage: Usage = Usage()
-    expires_in_days: int | None = None
-    """When the first certificate that this unit shows ends."""
-    has_related_certificate: bool = False
-    """Whether a related authority signed the server certificate that is in use."""
-    server_names: frozenset[str] = frozenset()
-    """The addresses and host names in that certificate."""
-    data: DataState = DataState.NEW
-    identity: Identity | None = None
-    damage: Damage | None = None
-    repairs: Repairs = Repairs()
     started_with: str = ""
     """Fingerprint of the configuration that the running engine was started with."""
-    first_urls: frozenset[str] = frozenset()
-    """The peer URLs of all members as they were at its first start, until it has served."""
-    founded_token: str = ""
-    """Token of the cluster that was founded on this machine; survives the loss of the data."""
-    has_left: bool = False
-    """A teardown hook has let this unit go; later ones need not ask again."""
-    restore_id: str = ""
-    """The last restore that this machine prepared."""
-    restore_state: RestoreState = RestoreState.NONE
-    restore_problem: str = ""
-    has_swapped: bool = False
-    """That restore has put its data in the place of the former, and has not ended yet."""
-    is_swap_unrecorded: bool = False
-    """It has, ended or not, and the application still has the token from before."""
-    rebuild_id: str = ""
-    rebuild_state: RebuildState = RebuildState.NONE
-    position: LogPosition = LogPosition()
-    """Where the log ended when the engine was stopped for that rebuild."""
-    stopped_for: tuple[str, ...] = ()
-    """The rebuilds that this unit has taken part in since it last started its engine."""
+    notices: Notices = field(default_factory=dict)
+
+    manual: ManualWork = ManualWork()
+    disk: Disk = Disk()
+    usage: Usage = Usage()
+    process: ProcessFacts = ProcessFacts()
+    storage: StorageFacts = StorageFacts()
+    membership: MembershipFacts = MembershipFacts()
+    certificates: CertificateFacts = CertificateFacts()
+    build: BuildFacts = BuildFacts()
+    counters: Counters = Counters()
+    upgrade: Upgrade = Upgrade()
+    restore: RestoreFacts = RestoreFacts()
+    rebuild: RebuildFacts = RebuildFacts()
 
 
 @frozen
@@ -358,11 +243,18 @@ class MemberView:
     """It has no room to write, so it may answer and yet be of no use to a quorum."""
     is_cut_off: bool = False
     """It answers, and cannot read through a quorum while another member can: it may lack writes."""
+    is_unsound: bool = False
+    """It says that its log sync has stalled. It may still serve reads. etcd never says so."""
 
     @property
     def takes_part(self) -> bool:
         """Whether it answers and keeps up with the others. Lack of room is judged by itself."""
         return self.is_reachable and (self.is_full or not self.is_cut_off)
+
+    @property
+    def is_sound(self) -> bool:
+        """Whether a quorum can count on it while another member is stopped or removed."""
+        return self.takes_part and not self.is_unsound
 
 
 @frozen
@@ -437,20 +329,34 @@ class ClusterView:
     def find_transferee(self) -> MemberView | None:
         """Return who is best to lead next: with room to write, and the most caught-up."""
         others = [v for v in self.voters if v.takes_part and v.member_id != self.leader_id]
-        return max(others, key=lambda v: (not v.is_full, v.applied_index, v.name), default=None)
+        return max(
+            others,
+            key=lambda v: (not v.is_full, v.is_sound, v.applied_index, v.name),
+            default=None,
+        )
 
     def list_full_without(self, own: MemberView, *, is_leaving: bool) -> tuple[str, ...]:
         """Return the members without room, if their lack would stop writes while this one is away.
 
         A member that has no room itself is never needed: it may be on its way to a larger disk.
         """
-        if own.is_full or own.is_learner:
-            return ()
-        others = [voter for voter in self.voters if voter.member_id != own.member_id]
-        able = sum(voter.takes_part and not voter.is_full for voter in others)
-        if able > len(others if is_leaving else self.voters) // 2:
-            return ()
-        return tuple(sorted(voter.name for voter in others if voter.is_full))
+        needed = () if own.is_full else self._list_needed(own, is_leaving=is_leaving)
+        return tuple(sorted(voter.name for voter in needed if voter.is_full))
+
+    def list_unsound_without(self, own: MemberView) -> tuple[str, ...]:
+        """Return the unsound members, if writes would wait for them while this one restarts.
+
+        An unsound member is never needed itself. So all members restart if all disks are slow.
+        """
+        needed = () if own.is_unsound else self._list_needed(own, is_leaving=False)
+        return tuple(sorted(voter.name for voter in needed if voter.is_unsound))
+
+    def _list_needed(self, own: MemberView, *, is_leaving: bool) -> tuple[MemberView, ...]:
+        """Return the other voters, unless those that can write are a majority without this one."""
+        others = tuple(voter for voter in self.voters if voter.member_id != own.member_id)
+        able = sum(voter.is_sound and not voter.is_full for voter in others)
+        is_spare = own.is_learner or able > len(others if is_leaving else self.voters) // 2
+        return () if is_spare else others
 
     def find(self, unit: UnitName, peer_url: str) -> MemberView | None:
         """Return the member of a unit: by name, or by the host of its address while it never ran.
@@ -485,6 +391,7 @@ class AppRecord:
     revision: int = 0
     """Roughly the highest that a leader has seen, also in a cluster that was replaced since."""
     rebuild: Rebuild | None = None
+    rebuild_failure: RebuildFailure | None = None
     rebuilt: Rebuild | None = None
     """The last one whose survivor was started alone."""
     rotation: Rotation | None = None
@@ -496,6 +403,8 @@ class AppRecord:
     last_roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """See `UserSpec.last_roles`."""
     auth_history: AuthHistory = field(default_factory=dict)
+    created_users: frozenset[str] = frozenset()
+    """See `UserSpec.was_created`."""
     dead_units: frozenset[UnitName] = frozenset()
     round_trip_ms: int = 0
     """The slowest round trip between two members, as recorded for all."""
@@ -511,10 +420,12 @@ class OwnRecord:
     member_id: MemberId = NO_MEMBER
     serving_url: str = ""
     is_paused: bool = False
-    restore_step: str = ""
+    restore_step: RestoreStep | None = None
     rotation_step: str = ""
     client_trust: frozenset[str] = frozenset()
     turn_done: int = 0
+    quorum_asked_s: int = 0
+    stopped_by_hand_s: int = 0
 
 
 @frozen
@@ -554,6 +465,8 @@ class Facts(ModelFacts):
     """Units in goal-state that are not dying, this one included unless it is dying."""
     units_known: frozenset[UnitName] = frozenset()
     """Units in goal-state, dying ones included."""
+    units_in_maintenance: frozenset[UnitName] = frozenset()
+    """Units whose status in goal-state is `maintenance`."""
     peer_url: str = ""
     client_url: str = ""
     has_authorities: bool = False
@@ -566,6 +479,8 @@ class Facts(ModelFacts):
     view: ClusterView | None = None
     reached: frozenset[str] = frozenset()
     """What this unit has just reached: see `PeerUnit.reached`."""
+    untimely_urls: frozenset[str] = frozenset()
+    """If no member answers: those whose handshakes failed for the dates of a certificate."""
     diverged: frozenset[MemberId] = frozenset()
     """The members whose data `check-consistency` found to differ from a majority's."""
     absent_since_s: tuple[tuple[MemberId, int], ...] = ()
@@ -575,6 +490,16 @@ class Facts(ModelFacts):
     now_s: int = 0
     fresh_token: str = ""
     """Randomness for a claim, drawn outside."""
+
+    @property
+    def operation(self) -> Operation | None:
+        """The restore or the rebuild that is under way."""
+        order = self.record.restore or self.record.rebuild
+        return order.operation if order else None
+
+    def forbids(self, work: Work) -> bool:
+        """Whether an operation under way rules out some work."""
+        return self.operation is not None and work in self.operation.forbidden
 
     @property
     def member(self) -> MemberView | None:
@@ -589,7 +514,9 @@ class Facts(ModelFacts):
     @property
     def start_problem(self) -> str:
         """What this unit's engine says of its start, as long as its member does not answer."""
-        return "" if self.member and self.member.is_reachable else self.engine.start_progress
+        return (
+            "" if self.member and self.member.is_reachable else self.engine.process.start_progress
+        )
 
     @property
     def silent_units(self) -> frozenset[UnitName]:
@@ -615,7 +542,7 @@ class Facts(ModelFacts):
     def internal_errors(self) -> dict[UnitName, str]:
         """The units whose members answer with internal errors, and what fails."""
         errors = {peer.unit: peer.internal_error for peer in self.peers}
-        errors[self.unit] = self.engine.internal_error
+        errors[self.unit] = self.engine.process.internal_error
         return {unit: errors[unit] for unit in sorted(self.units_alive) if errors.get(unit)}
 
     def list_full_after_leaving(self, member: MemberView) -> tuple[str, ...]:
@@ -633,7 +560,7 @@ class Facts(ModelFacts):
     @property
     def has_unlisted_data(self) -> bool:
         """Whether this unit has the data of a member that has served, and sees no member of its own."""
-        has_served = self.engine.data is DataState.OURS and not self.engine.first_urls
+        has_served = self.engine.data is DataState.OURS and not self.engine.membership.first_urls
         return has_served and self.member is None
 
     @property

@@ -24,15 +24,7 @@ from etcd_charm.cluster.interfaces.access import (
     is_on,
 )
 from etcd_charm.cluster.interfaces.rotation import await_phase, decide_rotation
-from etcd_charm.cluster.members import (
-    dead,
-    guard,
-    rebuild,
-    refresh,
-    repair,
-    restore,
-    standing_back,
-)
+from etcd_charm.cluster.members import dead, guard, refresh, repair, standing_back
 from etcd_charm.cluster.members.founding import decide_adoption, decide_claim, decide_founding
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.membership import (
@@ -45,8 +37,6 @@ from etcd_charm.cluster.members.membership import (
 )
 from etcd_charm.cluster.members.moving import is_unreached, list_moves
 from etcd_charm.cluster.members.preference import choose_transferee
-from etcd_charm.cluster.members.rebuild import decide_rebuild
-from etcd_charm.cluster.members.restore import decide_restore
 from etcd_charm.cluster.members.rollout import (
     TURN_COMMIT_S,
     RestartDecision,
@@ -56,12 +46,14 @@ from etcd_charm.cluster.members.rollout import (
 )
 from etcd_charm.cluster.members.turns import decide_turn, waits_for_leaver
 from etcd_charm.cluster.members.versions import hold_misfit
+from etcd_charm.cluster.operations import dispatch
+from etcd_charm.cluster.operations.restore.decisions import decide_revision
+from etcd_charm.cluster.operations.trial import decisions as trial
 from etcd_charm.cluster.steps import (
     AppWrites,
     DropFormerCopy,
     HandOver,
     Plan,
-    StopMember,
     Waiting,
     WokenBy,
 )
@@ -85,8 +77,8 @@ CHANGING_USERS = Waiting("changing users and their rights", WokenBy.TIMER, TURN_
 def decide(facts: Facts) -> Plan:
     """Return what this unit does now. Pure: equal facts, equal plan."""
     plan = guard.review(facts, dead.add_removal(facts, _propose(facts)))
-    if facts.obstacle:  # the leader still ends a restore, for which other members are stopped
-        return replace(plan, steps=(), app=restore.decide_outcome(facts))
+    if facts.obstacle:
+        return replace(plan, steps=(), app=dispatch.decide_outcome(facts))
     return access_drift.add_repair(facts, plan)
 
 
@@ -101,18 +93,8 @@ def _propose(facts: Facts) -> Plan:
         return _decide_idle(facts, Plan(blocked=_describe_unusable(facts)), "has no storage")
     if facts.engine.is_paused and not facts.is_dying:
         return _decide_idle(facts, Plan(waiting=Waiting(PAUSED, WokenBy.OPERATOR)), "is paused")
-    restoring = decide_restore(facts)
-    if restoring is not None:
-        return replace(
-            restoring, app=restore.decide_outcome(facts), turn_done=facts.shown.turn_done
-        )
-    if facts.engine.is_swap_unrecorded:
-        return restore.decide_lost(facts)
-    rebuilding = decide_rebuild(facts)
-    if rebuilding is not None:
-        return replace(
-            rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.shown.turn_done
-        )
+    if operating := dispatch.decide(facts):
+        return operating
     manual, split = standing_back.find_manual_work(facts), standing_back.find_split(facts)
     if split is not None:
         return Plan(blocked=manual or split, turn_done=decide_return(facts, RestartDecision()))
@@ -145,9 +127,11 @@ def _decide_routine(facts: Facts) -> Plan:
 def _decide_first_build(facts: Facts) -> Plan | None:
     """Choose the engine before a unit takes up data: the staged one, and none that is known to fail."""
     engine = facts.engine
-    if engine.is_running or not engine.is_homeless:
+    if engine.is_running or not engine.storage.is_homeless:
         return None
     failures = refresh.list_failures(facts)
+    if trial.must_wait(facts):
+        return Plan(waiting=Waiting("waiting for free space", WokenBy.TIMER, WATCH_S))
     if engine.upgrade.is_pending and not failures:
         waiting = Waiting("changing to the new engine", WokenBy.TIMER, TURN_COMMIT_S)
         return Plan(steps=(refresh.make_upgrade(facts),), waiting=waiting)
@@ -204,19 +188,17 @@ def _decide_idle(facts: Facts, plan: Plan, why: str) -> Plan:
     run without its storage: it keeps its open files after `umount --lazy`.
     """
     is_pausing = facts.engine.is_paused and facts.engine.is_running and not facts.is_dying
-    stop = (StopMember(),) if is_pausing or restore.is_stop_due(facts) else ()
     plan = replace(
         plan,
-        steps=(*restore.list_idle_steps(facts, why), *stop),
+        steps=dispatch.list_idle_steps(facts, why, stops=is_pausing),
         turn_done=decide_return(facts, RestartDecision()),
     )
-    if facts.record.restore is None and facts.record.rebuild is None:
+    if facts.operation is None:
         return _add_idle_access(facts, replace(plan, app=_decide_app(facts, plan)))
     if facts.is_leader:
         reason = plan.waiting.reason if plan.waiting else str(plan.blocked)
         plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
-    outcome = rebuild.decide_outcome if facts.record.restore is None else restore.decide_outcome
-    return replace(plan, app=outcome(facts))
+    return replace(plan, app=dispatch.decide_outcome(facts))
 
 
 def _add_idle_access(facts: Facts, plan: Plan) -> Plan:
@@ -271,8 +253,8 @@ def _add_chores(facts: Facts, plan: Plan) -> Plan:
         return replace(
             plan, steps=(step,), waiting=Waiting("freeing space", WokenBy.TIMER, NEXT_S)
         )
-    is_member = facts.member is not None and facts.member.takes_part
-    if facts.engine.has_former_copy and is_member and are_others_healthy(facts):
+    is_member = facts.member is not None and facts.member.is_sound
+    if facts.engine.storage.has_former_copy and is_member and are_others_healthy(facts):
         return replace(plan, steps=(DropFormerCopy(),))
     heir = choose_transferee(facts)
     return replace(plan, steps=(HandOver(heir.member_id),)) if heir is not None else plan
@@ -311,7 +293,7 @@ def _add_watch(facts: Facts, plan: Plan) -> Plan:
     if list_moves(facts) - facts.reached or is_unreached(facts):
         reason = plan.waiting.reason if plan.waiting else "a member moves to another address"
         return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, WATCH_S))
-    if all(member.takes_part for member in facts.view.members):
+    if all(member.is_sound for member in facts.view.members):
         return plan
     reason = plan.waiting.reason if plan.waiting else "a member does not answer"
     return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, WATCH_S))
@@ -338,5 +320,5 @@ def _decide_app(facts: Facts, plan: Plan) -> AppWrites:
         rotation=decide_rotation(facts).rotation,
         refresh=refresh.decide_refresh(facts),
         round_trip_ms=decide_record(facts),
-        revision=restore.decide_revision(facts),
+        revision=decide_revision(facts),
     )

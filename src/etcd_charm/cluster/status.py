@@ -29,10 +29,12 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.interfaces import access_drift, expiry
 from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
 from etcd_charm.cluster.interfaces.rotation import describe_progress
+from etcd_charm.cluster.isolation import find_isolation
 from etcd_charm.cluster.members import dead, refresh, repair, standing_back
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.preference import is_zone_unknown
-from etcd_charm.cluster.members.rebuild import has_failed
+from etcd_charm.cluster.operations import dispatch
+from etcd_charm.cluster.operations.rebuild.decisions import has_failed
 from etcd_charm.cluster.settings import Problem
 from etcd_charm.cluster.steps import Plan
 
@@ -126,8 +128,8 @@ def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
         found.append(facts.clock_error)
     if disk := describe_bad_disk(facts.engine.disk):
         found.append(Code.DISK_FULL.report(disk))
-    if facts.record.restore is not None or facts.record.rebuild is not None:
-        code = Code.REBUILDING if facts.record.restore is None else Code.RESTORING
+    if facts.operation is not None:
+        code = facts.operation.code
         found.append(code.report(plan.waiting.reason if plan.waiting else str(code)))
     elif facts.engine.is_paused:
         found.append(PAUSED)
@@ -142,13 +144,15 @@ def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
 
 
 def _list_crash_loop(facts: Facts) -> Iterator[Condition]:
-    since_s = facts.engine.crashing_since_s
-    times = [at_s for at_s in facts.engine.crashes_s if at_s >= since_s]  # clean exits have none
-    if facts.engine.is_ready and crashes.have_ended(times, facts.now_s):
+    since_s = facts.engine.process.crashing_since_s
+    times = [
+        at_s for at_s in facts.engine.process.crashes_s if at_s >= since_s
+    ]  # clean exits have none
+    if facts.engine.process.is_ready and crashes.have_ended(times, facts.now_s):
         return
     if since_s and has_passed(CRASH_LOOP_S, since_s, facts.now_s):
         yield Code.CRASH_LOOP.report(
-            facts.engine.start_progress or "its member keeps crashing: see its journal"
+            facts.engine.process.start_progress or "its member keeps crashing: see its journal"
         )
 
 
@@ -184,7 +188,9 @@ def _list_running(facts: Facts, view: ClusterView, own: MemberView) -> Iterator[
     if reason and (health or own.is_learner):
         yield (Code.STARTING if facts.start_problem else Code.JOINING).report(reason)
     elif own.is_learner and not health:
-        yield Code.JOINING.report(_describe_learner(own, view, facts.engine.start_progress))
+        yield Code.JOINING.report(
+            _describe_learner(own, view, facts.engine.process.start_progress)
+        )
     yield from health
     if not health:
         voters, prefix = len(view.voters), "(leader) " if facts.is_leader else ""
@@ -217,7 +223,11 @@ def describe_absent(members: Sequence[MemberView]) -> str:
 
 def _list_health(facts: Facts, view: ClusterView) -> list[Condition]:
     """Return what is wrong with the cluster as a whole: the same from every unit."""
-    found = list(_list_troubles(view)) if view.has_quorum else [_describe_no_quorum(view)]
+    found = (
+        list(_list_troubles(view))
+        if view.has_quorum
+        else [find_isolation(facts) or _describe_no_quorum(view)]
+    )
     for unit, error in facts.internal_errors.items():
         text = f"{name_member(unit)} answers with internal errors ({error})"
         found.append(Code.INTERNAL_ERRORS.report(text, unit=unit))
@@ -244,6 +254,10 @@ def _list_troubles(view: ClusterView) -> Iterator[Condition]:
             f"cluster is degraded: {voters - len(absent)} of {voters} members healthy, "
             f"{describe_absent(absent)}"
         )
+    if stalled := sorted(voter.name for voter in view.voters if voter.is_unsound):
+        has_majority = sum(voter.is_sound for voter in view.voters) > len(view.voters) // 2
+        effect = "cluster is degraded" if has_majority else "writes wait"
+        yield Code.DISK_STALLED.report(f"{effect}: the disk of {', '.join(stalled)} stalls")
 
 
 def describe_standby(standby: StandbyView, unit: UnitName) -> Condition:
@@ -314,7 +328,7 @@ def describe_bad_disk(disk: Disk) -> str:
 
 def describe_provider(problem: str, engine: EngineFacts) -> Condition | None:
     """Return the note for a TLS provider that has given no usable certificate."""
-    renewal = " to renew" if engine.has_related_certificate else ""
+    renewal = " to renew" if engine.certificates.has_related_certificate else ""
     text = f"waiting for the TLS provider{renewal}: {problem}"
     return Code.TLS_PENDING.report(text) if problem else None
 
@@ -331,7 +345,7 @@ def list_notes(facts: Facts) -> Iterator[Condition]:
     if disk.sync_p99_ms >= DISK_SLOW_MS:
         yield Code.DISK_SLOW.report(f"slow disk: syncs take {disk.sync_p99_ms / 1000:.1f} s (p99)")
     yield from usage.list_warnings(facts.engine.usage, facts.settings.quota_bytes)
-    days = facts.engine.expires_in_days
+    days = facts.engine.certificates.expires_in_days
     if days is not None and days < facts.settings.warning_days:
         text = "a certificate has expired" if days < 0 else f"certificate ends in {days} d"
         yield Code.CERTIFICATE_EXPIRING.report(text)
@@ -349,9 +363,7 @@ def list_notes(facts: Facts) -> Iterator[Condition]:
         yield Code.ZONE_UNKNOWN.report(f"no unit in leader-zone {facts.settings.leader_zone}")
     if facts.serving_url.startswith("http://"):
         yield Code.PLAIN_HTTP.report("plain http")
-    if (
-        facts.engine.restore_problem and facts.record.restore_failure
-    ):  # until an operator has seen it
+    if facts.engine.restore.problem and facts.record.restore_failure:
         yield Code.RESTORE_FAILED.report("the last restore failed")
 
 
@@ -386,10 +398,8 @@ def describe_app(facts: Facts, plan: Plan, errors: Sequence[Condition] = ()) -> 
     """Return the status of the application as its leader sees it; `None` where it cannot know."""
     if facts.is_dying and not facts.units_alive:
         found = [NO_UNITS]
-    elif facts.record.restore is not None:
-        found = [Code.RESTORING.report(f"{facts.record.restore.unit} restores a snapshot")]
-    elif facts.record.rebuild is not None:
-        found = [Code.REBUILDING.report("rebuilding from the freshest survivor")]
+    elif facts.operation is not None:
+        found = [facts.operation.code.report(facts.operation.summary)]
     elif found := _list_cluster(facts, plan):
         found += [
             *(replace(note, level=render(found).level) for note in dead.list_notes(facts)),
@@ -399,9 +409,8 @@ def describe_app(facts: Facts, plan: Plan, errors: Sequence[Condition] = ()) -> 
             *list_backup_conditions(facts),
         ]
         found += [one for one in errors if one.code in ENGINE_ERRORS]
-        if facts.record.restore_failure:  # said at any level: it may be why the cluster is unwell
-            text = f"the last restore did not happen: {facts.record.restore_failure}"
-            found.append(replace(Code.RESTORE_FAILED.report(text), level=render(found).level))
+        level = render(found).level  # a failed operation may be why the cluster is unwell
+        found += [replace(failure, level=level) for failure in dispatch.list_failures(facts)]
         found += _list_zone_risk(facts, found)
     else:
         return None

@@ -4,17 +4,9 @@ import enum
 
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.damage import AccessRepair, Damage
-from etcd_charm.cluster.facts import (
-    Access,
-    Claim,
-    MemberId,
-    Rebuild,
-    Refresh,
-    Rotation,
-    Turn,
-    UnitName,
-)
+from etcd_charm.cluster.facts import Access, Claim, MemberId, Refresh, Rotation, Turn, UnitName
 from etcd_charm.cluster.identity import KnownMember
+from etcd_charm.cluster.operations.rebuild.state import Rebuild, RebuildFailure
 from etcdwire.data_classes import frozen
 
 
@@ -63,6 +55,9 @@ class UpgradeMember:
 @frozen
 class StopMember:
     """Stop the engine cleanly."""
+
+    keeps_manual_stop: bool = False
+    """A person has stopped it already, and it stays stopped for as long as that lasts."""
 
 
 @frozen
@@ -148,6 +143,8 @@ class StopForRebuild:
     """Stop the engine and note where its log ends."""
 
     rebuild_id: str
+    keeps_manual_stop: bool = False
+    """See `StopMember`."""
 
 
 @frozen
@@ -287,8 +284,10 @@ class AppWrites:
     ends_restore: bool = False
     restore_failure: str | None = None
     """Why a restore that ends did not happen."""
-    rebuild: Rebuild | str | None = None
-    """A rebuild to record; an empty text ends it."""
+    rebuild: Rebuild | None = None
+    """The rebuild under way, with its survivor."""
+    ends_rebuild: bool = False
+    rebuild_failure: RebuildFailure | None = None
     rebuilt: Rebuild | None = None
     """A rebuild that ends after its survivor was started alone."""
     rotation: Rotation | str | None = None

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
-from etcd_charm.cluster.manual_work import FILES_MOVED
+from etcd_charm.cluster.manual_work import Withdrawal
 from etcd_charm.cluster.usage import COMPACT_PERCENT
 from etcdwire.data_classes import frozen
 
@@ -19,6 +19,7 @@ class Sample:
     """Set by `compare`. A peer counts as lost once it is missing twice in a row."""
     status_text: str = ""
     """What the engine tells systemd. It changes when a standby takes over."""
+    withdrawal: Withdrawal | None = None
     certificate_due_s: int = 0
     """The deadline of a TLS provider's certificate, once it has passed."""
     fill_percent: int = 0
@@ -36,7 +37,7 @@ def compare(last: Sample, new: Sample) -> tuple[bool, Sample]:
     has_lost_peer = bool(missing) and missing == last.missing_peers
     if missing and not has_lost_peer:
         new = replace(new, peers=last.peers, missing_peers=missing)
-    if not new.status_text.startswith(("serving", FILES_MOVED)):
+    if new.withdrawal is None and not new.status_text.startswith("serving"):
         new = replace(new, status_text=last.status_text)  # it is starting
     is_first_start = not last.status_text and new.status_text.startswith("serving")
     has_grown = new.fill_percent // FILL_STEP_PERCENT > last.fill_percent // FILL_STEP_PERCENT

@@ -234,8 +234,11 @@ class JujuFacts(ModelFacts):
         by_end = sorted(self.issued, key=lambda entry: (entry.ends, entry.serial))
         issued = ((entry.cn, entry.role) for entry in by_end)
         users = list_users(self.consumers, issued, list_limited_users(self.grants))
-        known = self.record.last_roles
-        return tuple(replace(user, last_roles=known.get(user.name)) for user in users)
+        known, created = self.record.last_roles, self.record.created_users
+        return tuple(
+            replace(user, last_roles=known.get(user.name), was_created=user.name in created)
+            for user in users
+        )
 
     @property
     def user_ends_s(self) -> dict[str, int]:

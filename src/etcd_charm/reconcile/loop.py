@@ -18,8 +18,9 @@ from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.interfaces.access import NO_USERS, UNKNOWN
 from etcd_charm.cluster.interfaces.consumers import is_publishable
-from etcd_charm.cluster.members import standing_back
+from etcd_charm.cluster.members import dead, standing_back
 from etcd_charm.cluster.members.leaving import must_take_part
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.recovery import decide_recovery
 from etcd_charm.cluster.schedule import RETRY_S
@@ -170,19 +171,24 @@ class Hook:
 
     def observe(self, juju: JujuFacts, prepared: Prepared | None = None) -> Facts:
         """Read the facts, then record those that a later hook could not read again."""
-        facts, samples = self.observer.read_facts(juju)
-        self.workload.store.note(samples)
+        facts = self.observer.read_facts(juju)
+        self.workload.service.record_samples(facts.engine, facts.view)
+        self.workload.store.absence.note(
+            silent_since_s=dict(facts.silent_since_s),
+            silence_seen_s=facts.now_s if facts.silent_since_s else 0,
+            stop_marks={str(unit): mark for unit, mark in dead.list_stop_marks(facts).items()},
+        )
         if drift := "; ".join(facts.clients.drift):
             logger.warning("access was changed outside the charm: %s", drift)
-        self.publisher.write_users(facts.clients)  # before a restore hides a lock-out
+        self.publisher.write_users(facts)  # before a restore hides a lock-out
         engine = self.workload.service.finish_start(facts.engine)  # drops flags for one start
         engine = replace(engine, is_paused=engine.is_paused or self.is_pausing)
         return replace(facts, engine=engine, wanted=prepared.fingerprint if prepared else "")
 
     def observe_backups(self, facts: Facts) -> Facts:
         """Add the state of the backups, then record the bucket's answer for the next hooks."""
-        facts, samples = self.observer.read_backups(facts)
-        self.workload.store.note(samples)
+        facts = self.observer.read_backups(facts)
+        self.workload.archive.record_bucket_check()
         return facts
 
     def _execute(
@@ -229,7 +235,11 @@ class Hook:
         """Run the archiver, start any job that is due, and add the state of the backups."""
         archive = self.workload.archive
         with suppress(Retry, OSError) if facts.obstacle else nullcontext():
-            if not (facts.is_dying or facts.record.restore or standing_back.find_split(facts)):
+            if not (
+                facts.is_dying
+                or facts.forbids(Work.ARCHIVER_CHANGE)
+                or standing_back.find_split(facts)
+            ):
                 keep_archiver(self.charm, archive, facts)
         facts = self.observe_backups(facts)
         if not facts.obstacle:

@@ -1,7 +1,7 @@
 """Reading the facts of a hook from Juju, this machine and the cluster.
 
-Nothing here changes a file, a databag or the cluster. Probes that measure trends need their last
-samples, so those are returned beside the facts, for the caller to record.
+Nothing here changes a file, a databag or the cluster. Probes that measure trends read the samples of
+earlier hooks, which `Hook.observe` takes from the facts and records.
 """
 
 import secrets
@@ -12,10 +12,11 @@ import ops
 
 from etcd_charm.cluster import status
 from etcd_charm.cluster.clients import ClientFacts
-from etcd_charm.cluster.facts import ClusterView, EngineFacts, Facts, RestoreState, name_member
+from etcd_charm.cluster.facts import ClusterView, EngineFacts, Facts, UnitName, name_member
 from etcd_charm.cluster.interfaces import access_drift
 from etcd_charm.cluster.members import dead
 from etcd_charm.cluster.members.moving import list_moves
+from etcd_charm.cluster.operations.restore.decisions import may_serve
 from etcd_charm.cluster.recovery import Records
 from etcd_charm.reconcile.gather import (
     JujuFacts,
@@ -24,14 +25,15 @@ from etcd_charm.reconcile.gather import (
     read_known_member,
     read_storage,
 )
-from etcd_charm.reconcile.goal_state import GoalState
+from etcd_charm.reconcile.goal_state import MAINTENANCE, GoalState
 from etcd_charm.reconcile.relations.backups import look_at_bucket
 from etcd_charm.reconcile.relations.credentials import list_unrecorded
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.interfaces import Workload
-from etcd_charm.workload.machine.state import Values
 
 TOKEN_BYTES = 8
+LISTEN_S = 1.0
+"""The least time for which the Raft leader has to hear nothing from a member."""
 
 
 class Observer:
@@ -53,17 +55,12 @@ class Observer:
         is_lost = issued and peers and list_unrecorded(charm, peers, issued)
         return replace(records, unrecorded_certificates=issued if is_lost else "")
 
-    def read_backups(self, facts: Facts) -> tuple[Facts, Values]:
+    def read_backups(self, facts: Facts) -> Facts:
         """Add the state of the bucket and the archiver."""
-        with self._workload.store.collect() as samples:
-            return look_at_bucket(self._charm, self._workload.archive, facts), samples
+        return look_at_bucket(self._charm, self._workload.archive, facts)
 
-    def read_facts(self, juju: JujuFacts) -> tuple[Facts, Values]:
+    def read_facts(self, juju: JujuFacts) -> Facts:
         """Probe the engine and the cluster, and join the results with what Juju says."""
-        with self._workload.store.collect() as samples:
-            return self._probe(juju), samples
-
-    def _probe(self, juju: JujuFacts) -> Facts:
         token = juju.record.claim.token if juju.record.claim else ""
         engine = self._workload.service.inspect(token, juju.storage)
         view, public = self._probe_cluster(juju, engine), juju.addresses.public
@@ -84,13 +81,14 @@ class Observer:
                 users_gone=juju.users_gone,
                 user_ends_s=juju.user_ends_s,
                 applications_address=juju.addresses.applications,
-                public_address=public if public in engine.server_names else "",
+                public_address=public if public in engine.certificates.server_names else "",
             ),
             clock_error=juju.clock_error,
             provider_note=status.describe_provider(juju.provider_problem, engine),
             is_dying=juju.is_dying,
             units_alive=juju.units_alive,
             units_known=frozenset(juju.units),
+            units_in_maintenance=frozenset(u for u in juju.units if juju.units[u] == MAINTENANCE),
             peer_url=juju.peer_url,
             client_url=juju.client_url,
             has_authorities=juju.authorities is not None,
@@ -102,6 +100,9 @@ class Observer:
             now_s=int(time.time()),
             fresh_token=make_token(),
         )
+        if view is None and engine.is_running and facts.operation is None:
+            urls = [facts.serving_url, *(peer.client_url for peer in juju.peers if peer.member_id)]
+            facts = replace(facts, untimely_urls=self._workload.api.list_untimely(urls))
         if moves := list_moves(facts):
             facts = replace(facts, reached=self._workload.api.list_reachable(sorted(moves)))
         others = (*juju.peers, *juju.leavers)  # a leaver votes until it is gone
@@ -118,9 +119,8 @@ class Observer:
         return facts
 
     def _probe_cluster(self, juju: JujuFacts, engine: EngineFacts) -> ClusterView | None:
-        restore = juju.record.restore
-        if restore and (restore.unit != juju.unit or engine.restore_state is RestoreState.READY):
-            return None  # the members are stopped, so probes would only time out
+        if not may_serve(juju.record.restore, juju.unit, engine.restore):
+            return None
         members = (one for one in (*juju.peers, *juju.leavers) if one.member_id)
         others = {one.client_url: one.member_id for one in members if one.client_url}
         own_url = (engine.client_url or juju.client_url) if engine.is_running else ""
@@ -129,12 +129,20 @@ class Observer:
     def _add_silence(self, facts: Facts) -> Facts:
         """Add since when neither this unit nor the Raft leader has reached a member."""
         suspects, view = dead.list_suspects(facts), facts.view
-        lost = self._workload.api.list_disconnected(view) if suspects and view else frozenset()
+        listen_s = max(LISTEN_S, 2 * facts.settings.heartbeat_ms / 1000)
+        lost = (
+            self._workload.api.list_disconnected(view, listen_s)
+            if suspects and view
+            else frozenset()
+        )
         silent = [unit for unit, member in suspects.items() if member.member_id in lost]
-        last = self._workload.store.absence.load()
-        since_s = dead.track_silence(last.silent_since_s, last.silence_seen_s, silent, facts.now_s)
-        seen_s = facts.now_s if since_s else 0
-        self._workload.store.absence.note(silent_since_s=dict(since_s), silence_seen_s=seen_s)
+        last, marks = self._workload.store.absence.load(), dead.list_stop_marks(facts)
+        known = {
+            u: s
+            for u, s in last.silent_since_s.items()
+            if marks.get(UnitName(u)) == last.stop_marks.get(u)
+        }
+        since_s = dead.track_silence(known, last.silence_seen_s, silent, facts.now_s)
         return replace(facts, silent_since_s=since_s)
 
 

@@ -11,6 +11,7 @@ from etcd_charm.cluster import crashes, status
 from etcd_charm.cluster.conditions import Code, Condition, Report, render
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.schedule import RETRY_S, choose_wake
 from etcd_charm.cluster.steps import Plan, Waiting, WokenBy
 from etcd_charm.reconcile.gather import JujuFacts
@@ -38,14 +39,14 @@ def report(
     waits: Sequence[Waiting | None] = (),
 ) -> Outcome:
     """Describe the unit and the cluster. An obstacle comes first."""
-    if facts.obstacle and (facts.record.restore or not facts.record.cluster_id):
+    if facts.obstacle and (facts.forbids(Work.SERVICE_REPORT) or not facts.record.cluster_id):
         return report_obstacle(facts.obstacle)  # no cluster serves
     facts = replace(facts, clients=replace(facts.clients, refusals=list_refusals(charm)))
     unit, app = status.describe(facts, plan, errors), status.describe_app(facts, plan, errors)
     timers = [*waits, plan.waiting]
     if facts.obstacle:
         unit, timers = render([facts.obstacle, *unit.conditions]), []
-    elif crashes.is_recent(facts.engine.crashes_s, facts.now_s):
+    elif crashes.is_recent(facts.engine.process.crashes_s, facts.now_s):
         timers.append(Waiting("the member has crashed", WokenBy.TIMER, crashes.POLL_S))
     shown = (*unit.conditions, *(app.conditions if app and charm.unit.is_leader() else ()))
     return Outcome(unit, app, choose_wake(filter(None, timers), shown), facts.obstacle)

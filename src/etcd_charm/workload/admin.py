@@ -222,19 +222,29 @@ class Admin:
                 return replace(state, revision=revision)
         return None
 
-    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
-        """Return the members that the Raft leader has no contact with; none if it does not say."""
-        urls = (
-            url
-            for one in view.voters
-            if one.member_id == view.leader_id
-            for url in one.client_urls
-        )
-        page = member_metrics.fetch(next(urls, ""), self.tls)
-        if not member_metrics.read_gauge(page, "etcd_server_is_leader"):
+    def list_disconnected(self, view: ClusterView, listen_s: float) -> frozenset[MemberId]:
+        """Return the members that the Raft leader neither reaches nor hears from for a while.
+
+        A member that takes no connections may still make its own, and replicate through those.
+        """
+        leaders = (one for one in view.voters if one.member_id == view.leader_id)
+        url = next((url for one in leaders for url in one.client_urls), "")
+        first = member_metrics.fetch(url, self.tls)
+        connected = member_metrics.list_active_peers(first) | {view.leader_id}
+        lost = {one.member_id for one in view.members} - connected
+        if not lost or not member_metrics.read_gauge(first, "etcd_server_is_leader"):
             return frozenset()
-        connected = member_metrics.list_active_peers(page) | {view.leader_id}
-        return frozenset(one.member_id for one in view.members if one.member_id not in connected)
+        time.sleep(listen_s)
+        second = member_metrics.fetch(url, self.tls)
+        if not member_metrics.read_gauge(second, "etcd_server_is_leader"):
+            return frozenset()
+        before, after = map(member_metrics.count_received_bytes, (first, second))
+        return frozenset(one for one in lost if after.get(one) == before.get(one))
+
+    def list_untimely(self, urls: Sequence[str]) -> frozenset[str]:
+        """Return the URLs whose handshakes fail because a certificate has expired or is not valid yet."""
+        has_certificate = self._certificate.is_file()
+        return cluster_view.list_untimely(self._connect, urls if has_certificate else ())
 
     def save_snapshot(self, url: str, write: Callable[[bytes], object]) -> int:
         """Stream a snapshot of this member; return its size in bytes."""

@@ -28,6 +28,7 @@ from etcdwire.own_services.standby import (
     StandbyStatusResponse,
     is_stop_mark,
 )
+from etcdwire.soundness import LOG_SYNC_STALLED
 from kvclient import Client, KvClientError, Member, MemberStatus, RequestError
 from kvclient.methods.maintenance import Alarm
 
@@ -35,9 +36,8 @@ CONNECT_S = 1.0
 """A machine takes a connection at once, however busy its programs are."""
 ANSWER_S = 5.0
 """For each answer. Only a process that hangs costs all of it."""
-UNREADABLE = ("this standby is being filled", "took over from this cluster")
-"""What clusters answer to reads that have a quorum and no present data."""
 UNREADABLE_PHASES = ("copying", "retired")
+"""Clusters in these phases have a quorum and no present data, so they refuse reads."""
 TAKES_WRITES = ("", "primary")
 WITH_LASTING_USERS = ("following", "handing-over")
 """In the other phases users of another cluster may take the place of the present ones."""
@@ -214,13 +214,17 @@ def read_current(
     etcd 3.4 always answers the list as it knows it. A read through the quorum before it makes
     that current, and fails where there is no quorum.
     """
-    if standby is None or standby.phase not in UNREADABLE_PHASES:
+    if not _refuses_reads(standby):
         try:
             client.get(QUORUM_KEY)
-        except KvClientError as error:
-            if not any(text in error.message for text in UNREADABLE):
+        except KvClientError:
+            if not _refuses_reads(read_standby(client)):  # the phase may have changed just now
                 raise
     return client.member_list(linearizable=True)
+
+
+def _refuses_reads(standby: StandbyStatusResponse | None) -> bool:
+    return standby is not None and standby.phase in UNREADABLE_PHASES
 
 
 def read_standby(client: Client) -> StandbyStatusResponse | None:
@@ -313,6 +317,9 @@ def _view_member(member: Member, said: Mapping[str, _Said], best: _Said) -> Memb
         has_untimely_certificate=bool(_UNTIMELY.search(own.error)),
         # A learner of etcd reads through no quorum, however well it follows.
         is_cut_off=is_itself and best.is_current and not (own.is_current or member.is_learner),
+        is_unsound=status is not None
+        and is_itself
+        and any(one.startswith(LOG_SYNC_STALLED) for one in status.errors),
         applied_index=status.raft_applied_index if status is not None and is_itself else 0,
         db_size_bytes=status.db_size_bytes if status is not None and is_itself else 0,
         db_in_use_bytes=status.db_size_in_use_bytes if status is not None and is_itself else 0,
@@ -327,6 +334,12 @@ def ask_all(
         return {}
     with ThreadPoolExecutor(max_workers=min(len(questions), PROBES_MAX)) as pool:
         return dict(zip(questions, pool.map(ask, questions), strict=True))
+
+
+def list_untimely(connect: Connect, urls: Sequence[str]) -> frozenset[str]:
+    """Return the URLs whose handshakes fail for the dates of a certificate."""
+    said = ask_all(urls, lambda url: _ask_member(connect, url))
+    return frozenset(url for url in urls if _UNTIMELY.search(said[url].error))
 
 
 def list_reached(urls: Sequence[str]) -> frozenset[str]:

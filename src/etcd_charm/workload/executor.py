@@ -7,7 +7,6 @@ same hook.
 
 import datetime as dt
 import hashlib
-import logging
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -17,11 +16,12 @@ from etcd_charm.cluster import steps
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.crashes import are_repeated
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import ClusterView, EngineFacts, MemberId, RebuildState
+from etcd_charm.cluster.facts import ClusterView, EngineFacts, MemberId
 from etcd_charm.cluster.identity import KnownMember
 from etcd_charm.cluster.manual_work import EDITED, ManualWork
 from etcd_charm.cluster.members.guard import ORDERS, RESTARTS
 from etcd_charm.cluster.notices import Notice
+from etcd_charm.cluster.operations.trial.state import Verdict
 from etcd_charm.cluster.recovery import Records
 from etcd_charm.workload import (
     cluster_view,
@@ -29,7 +29,6 @@ from etcd_charm.workload import (
     internal_errors,
     manual_work,
     moves,
-    preflight,
     rebuild,
     recovery,
     repair,
@@ -38,7 +37,7 @@ from etcd_charm.workload import (
 )
 from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.backups import restoring, schedule
-from etcd_charm.workload.engines import builds, compiled, config_files, service
+from etcd_charm.workload.engines import builds, config_files, service
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import Engine, Prepared, Supplies, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
@@ -49,8 +48,6 @@ from etcd_charm.workload.machine.edited_files import reporting_edits
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import FirstStart, StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
-
-logger = logging.getLogger(__name__)
 
 FINGERPRINT_CHARS = 16
 FRESH_S = 1.0
@@ -219,7 +216,7 @@ class LocalService:
         self._write_config()
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
-        machine, store, known = self.machine, self._store, self._store.addresses.load()
+        machine, store = self.machine, self._store
         is_ready = self._service.is_ready()
         is_running = is_ready or self._service.is_running()
         is_undisturbed = is_ready and time.monotonic() < self._undisturbed_until_s
@@ -228,20 +225,28 @@ class LocalService:
         found = engine_facts.read(
             machine, store, token, storage, manual, is_running=is_running, is_ready=is_ready
         )
-        return replace(found, has_lost_address=moves.has_lost_address(known, self._wanted))
+        return replace(found, membership=engine_facts.read_membership(store, self._wanted))
+
+    def record_samples(self, engine: EngineFacts, view: ClusterView | None) -> None:
+        with self._store.noting():
+            engine_facts.record(self._store, engine)
+            if view is not None:
+                moves.note_places(self._store, view, self._wanted)
+                cluster_view.note_quorum(self._store.absence, view, int(time.time()))
 
     def finish_start(self, engine: EngineFacts) -> EngineFacts:
         if engine.is_running:
-            self._paths.in_charge.unlink(missing_ok=True)
-        if not engine.is_ready or engine.manual != ManualWork() or self._wanted is None:
+            manual_work.stand_back(self._paths)
+        if not engine.process.is_ready or engine.manual != ManualWork() or self._wanted is None:
             return engine
         self._forget_start_mode()  # the hook that started it may not have seen it serve
-        if are_repeated(engine.crashes_s):
-            self._store.add_notice(Notice.CRASHES, engine.crashes_s[-1])
+        if are_repeated(engine.process.crashes_s):
+            self._store.add_notice(Notice.CRASHES, engine.process.crashes_s[-1])
         manual_work.note_replaced_data(self.machine)
         started = self._store.member.load().started_with
         notices = self._store.report.load().notices
-        return replace(engine, first_urls=frozenset(), started_with=started, notices=notices)
+        membership = replace(engine.membership, first_urls=frozenset())
+        return replace(engine, membership=membership, started_with=started, notices=notices)
 
     def check_requests(self) -> None:
         url = self._store.addresses.load().serving_url
@@ -253,14 +258,14 @@ class LocalService:
         more = (wanted.client_url,) if own_url and wanted else ()
         ids = frozenset((*peers.values(), known.last_known_cluster_id))
         marks = cluster_view.Marks((own_url, *more), ids)
-        view = self._admin.probe(own_url, (*more, *peers, *known.last_known_endpoints), marks)
-        if view is not None:
-            moves.note_places(self._store, view, wanted)
-            cluster_view.note_quorum(self._store.absence, view, int(time.time()))
-        return view
+        return self._admin.probe(own_url, (*more, *peers, *known.last_known_endpoints), marks)
 
     def execute(self, step: steps.Step, view: ClusterView | None) -> None:
-        if isinstance(step, CONTROLLING):
+        stops = (steps.StopMember, steps.StopForRebuild)
+        is_manual = isinstance(step, stops) and step.keeps_manual_stop
+        if isinstance(step, CONTROLLING) and not (
+            is_manual or isinstance(step, steps.GiveUpRestore)
+        ):
             self.take_charge()
             self._paths.crashes.unlink(missing_ok=True)
         if isinstance(step, REPLACING):
@@ -327,6 +332,7 @@ class LocalService:
                 restoring.end_lost(self.machine, self.storage)
             case steps.GiveUpRestore(restore_id, reason):
                 if not restoring.give_up(self._store.storage, restore_id, reason):
+                    self.take_charge()
                     self._swap_restored(restore_id)
 
     def _start_joiner(self, urls: Sequence[str]) -> None:
@@ -401,48 +407,45 @@ class LocalService:
             raise Retry("the engine is restarting")
 
     def _upgrade(self, step: steps.UpgradeMember, view: ClusterView | None) -> None:
-        staged = self._engine.builds.staged.name
         self._store.demand_room()
-        failure = ""
+        verdict = Verdict()
         if step.is_checked and not trial.is_under_way(self.machine):
-            failure = preflight.run_preflight(
-                self._engine.as_staged(), self._paths, self._desired.settings
-            )
-        if failure:
-            failure = f"pre-flight test: {failure}"
-        elif self._service.is_running():
-            failure = self._try_staged(step, view)
-        else:
+            verdict = trial.check_beside(self.machine, self._desired.settings)
+        if not verdict.failure and self._service.is_running():
+            verdict = self._try_staged(step, view)
+        elif not verdict.failure:
             self._engine.builds.activate()
+            trial.end(self.machine)  # one that was cut short before the member stopped
             damage_file.forget(self._paths.data)
-        if failure and compiled.fall_back(self._paths, self._engine.builds, failure):
-            raise Retry("the compiled engine has failed; trying the interpreted one")
-        if failure:
-            logger.error("the engine %s has failed: %s", staged, failure)
-        self._store.trial.change(failed_build=staged, failed_attempt=step.attempt, failure=failure)
+        trial.finish(self.machine, self._store.trial, verdict, step.attempt)
 
-    def _try_staged(self, step: steps.UpgradeMember, view: ClusterView | None) -> str:
-        """Restart the member with the staged engine, and keep that or return; say why it failed."""
+    def _try_staged(self, step: steps.UpgradeMember, view: ClusterView | None) -> Verdict:
+        """Restart the member with the staged engine, and keep that or return to the current one."""
         machine, url = self.machine, self._desired.client_url
         if view is not None:
             self._hand_over_before_restart(view)
+        takes_writes = step.must_serve and trial.can_check_writes(
+            machine, view, self._store.addresses.load().serving_url
+        )
         self._free_ports()
         config = self._render(self._engine.as_staged()).config
         with reporting_edits(
             self._paths, self._store, [self._paths.find_unit_file(machine.engine.service)]
         ):
             trial.begin(machine, self._render(self._engine), config)
-        takes_writes = view is None or view.standby is None
-        verdict = trial.judge(machine, url, must_serve=step.must_serve, takes_writes=takes_writes)
-        if verdict.failure and (trial.go_back(machine) or not verdict.has_started):
-            return verdict.failure
+        verdict = trial.judge(
+            machine, url, view, self.storage, must_serve=step.must_serve, takes_writes=takes_writes
+        )
+        if verdict.failure and not verdict.is_irreversible:
+            return verdict
         self._engine.builds.activate()
         self.prepare(self._desired, self.storage)
         self._write_for_start()
         self._remember_start()
         if verdict.failure:  # it has changed the data's format, so only it can serve
+            self.take_charge()
             self._service.restart_once(service.START_WAIT_S)
-        return verdict.failure
+        return verdict
 
     def _move_data(self, target: Path) -> None:
         """Move the data of the stopped engine; whatever goes wrong, start it where it is."""
@@ -465,6 +468,8 @@ class LocalService:
         transferee = view.find_transferee()
         if own is None or own.member_id != view.leader_id or transferee is None:
             return
+        if transferee.is_unsound:
+            return  # the engine chooses when it stops
         try:
             self._admin.transfer_leadership(own.client_urls[0], transferee.member_id)
         except Retry:
@@ -475,8 +480,7 @@ class LocalService:
         self._store.member.change(force_alone=True)
         is_serving = self._start_alone()
         self._forget_start_mode()
-        state = RebuildState.REBUILT if is_serving else RebuildState.FAILED
-        self._store.rebuild.change(rebuild_id=rebuild_id, rebuild_state=state.value)
+        rebuild.finish(self._store.rebuild, rebuild_id, is_serving=is_serving)
 
     def _start_alone(self) -> bool:
         """Start with the flag that removes all others, which stays until the member has served."""

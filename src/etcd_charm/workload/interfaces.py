@@ -60,6 +60,9 @@ class MemberService(Protocol):
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         """Return the state of the process and of its data directory."""
 
+    def record_samples(self, engine: EngineFacts, view: ClusterView | None) -> None:
+        """Record what the probes have seen and a later hook could not see again."""
+
     def finish_start(self, engine: EngineFacts) -> EngineFacts:
         """Clean up after the start of a member that was seen running; return the updated facts."""
 
@@ -121,8 +124,14 @@ class ClusterApi(Protocol):
     def list_full(self, view: ClusterView) -> frozenset[str]:
         """Return the names of the voters whose disks have refused a write."""
 
-    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
-        """Return the members that the Raft leader has no contact with; none if it does not say."""
+    def list_disconnected(self, view: ClusterView, listen_s: float) -> frozenset[MemberId]:
+        """Return the members that the Raft leader neither reaches nor hears from for a while.
+
+        There are none if it does not say.
+        """
+
+    def list_untimely(self, urls: Sequence[str]) -> frozenset[str]:
+        """Return the URLs whose handshakes fail because a certificate has expired or is not valid yet."""
 
     def read_auth(self, view: ClusterView, expected: Access) -> AuthState | None:
         """Return the users and roles that this access concerns; `None` if no member says."""
@@ -221,7 +230,10 @@ class Archive(Protocol):
     def open_store(self, bucket: Bucket) -> Storage: ...
 
     def check_bucket(self, bucket: Bucket) -> str:
-        """Return why the bucket cannot take snapshots, or "". The answer is cached for minutes."""
+        """Return why the bucket cannot take snapshots, or "". A recorded answer holds for minutes."""
+
+    def record_bucket_check(self) -> None:
+        """Record the last answer of `check_bucket` for the next hooks."""
 
     def keep_archiver(self, unit: str, wanted: Archiving) -> None:
         """Run the archiver on this unit with these settings."""

@@ -13,7 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from etcd_charm.cluster.manual_work import FILES_MOVED, ManualStop, ManualWork, StrayData
+from etcd_charm.cluster.manual_work import (
+    ManualStop,
+    ManualWork,
+    StrayData,
+    Withdrawal,
+    find_withdrawal,
+)
 from etcd_charm.cluster.notices import Notice
 from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.machine import host, open_files
@@ -24,7 +30,6 @@ from etcd_charm.workload.repair import REPLACE_S
 
 logger = logging.getLogger(__name__)
 
-OVERWRITTEN: Final = "was overwritten"
 SETTLED_S: Final = 10
 """Files that have changed more recently may be part of a copy in progress."""
 STARTED: Final = "ExecMainStartTimestampMonotonic"
@@ -33,6 +38,7 @@ PROPERTIES: Final = (
     "Job",
     "MainPID",
     "NRestarts",
+    "StatusErrno",
     "StatusText",
     "ConditionResult",
     "ConditionTimestampMonotonic",
@@ -43,6 +49,11 @@ def take_charge(paths: Paths) -> None:
     """Let hooks start the member at once if they find it stopped."""
     with suppress(OSError):  # without the mark they wait, which is safe
         host.write_file(paths.in_charge, "", mode=0o644)
+
+
+def stand_back(paths: Paths) -> None:
+    """Take back `take_charge`: from now on, a stop is a person's."""
+    paths.in_charge.unlink(missing_ok=True)
 
 
 def inspect(machine: Machine) -> ManualWork:
@@ -61,10 +72,10 @@ def inspect(machine: Machine) -> ManualWork:
     if open_files.are_displaced(pid, data):
         time.sleep(REPLACE_S)
         return ManualWork(has_lost_files=open_files.are_displaced(pid, data))
-    status = unit.get("StatusText", "")
-    if pid == "0" or not status.startswith(FILES_MOVED):
+    withdrawal = find_withdrawal(unit.get("StatusErrno", ""), unit.get("StatusText", ""))
+    if pid == "0" or withdrawal is None:
         return ManualWork()
-    if status.endswith(OVERWRITTEN):
+    if withdrawal is Withdrawal.OVERWRITTEN:
         return ManualWork(has_lost_files=True)
     return ManualWork(has_files_back=_measure_idle_s([data / "member"]) >= SETTLED_S)
 
@@ -109,7 +120,10 @@ def _find_stop(paths: Paths, data: Path, unit: Mapping[str, str]) -> ManualStop 
     stopped_s, changed_s = _measure_idle_s([paths.last_stop]), _measure_idle_s(folders)
     is_emptied = data.is_dir() and not any(data.glob("*"))
     return ManualStop(
-        min(stopped_s, changed_s), has_changed_data=changed_s < stopped_s, is_emptied=is_emptied
+        min(stopped_s, changed_s),
+        has_changed_data=changed_s < stopped_s,
+        is_emptied=is_emptied,
+        age_s=stopped_s,
     )
 
 

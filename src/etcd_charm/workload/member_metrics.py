@@ -48,3 +48,10 @@ def list_active_peers(metrics: bytes) -> frozenset[int]:
         rb'^etcd_network_active_peers\{.*Remote="(\w+)"\} [1-9]', metrics, re.MULTILINE
     )
     return frozenset(int(member_id, 16) for member_id in found)
+
+
+def count_received_bytes(metrics: bytes) -> dict[int, float]:
+    """Return how much this member has received from each other one, by its ID."""
+    pattern = rb'^etcd_network_peer_received_bytes_total\{From="(\w+)"\} (\S+)$'
+    found = re.findall(pattern, metrics, re.MULTILINE)
+    return {int(member_id, 16): float(count) for member_id, count in found}

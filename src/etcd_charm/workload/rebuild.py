@@ -1,14 +1,43 @@
-"""Stopping a member for a rebuild, and noting where its log ends."""
+"""A rebuild on this machine: stopping the member, and storing its phase and the end of its log."""
 
 from pathlib import Path
+from typing import Final
 
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import DataState, LogPosition, RebuildState
+from etcd_charm.cluster.facts import DataState
+from etcd_charm.cluster.operations.rebuild.state import (
+    UNITS,
+    Event,
+    LogPosition,
+    Phase,
+    RebuildFacts,
+)
 from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.machine import damage_file, host
 from etcd_charm.workload.machine.state import RebuildProgress, StatePart
 from etcd_charm.workload.machine.storage import DATA
+
+STORED: Final = {
+    Phase.UNAWARE: "none",
+    Phase.STOPPED: "stopped",
+    Phase.REBUILT: "rebuilt",
+    Phase.FAILED: "failed",
+}
+"""The phases in the unit's state."""
+
+
+def read_progress(stored: RebuildProgress, outlived: str) -> RebuildFacts:
+    """Return this machine's part in the last rebuild."""
+    phase = next(phase for phase, word in STORED.items() if word == stored.rebuild_state)
+    position = LogPosition(stored.log_term, stored.log_index)
+    return RebuildFacts(stored.rebuild_id, phase, position, stored.stopped_for, outlived)
+
+
+def finish(part: StatePart[RebuildProgress], rebuild_id: str, *, is_serving: bool) -> None:
+    """Store how the survivor's start has ended."""
+    phase = UNITS[Phase.STOPPED][Event.SERVES if is_serving else Event.DOES_NOT_START]
+    part.change(rebuild_id=rebuild_id, rebuild_state=STORED[phase])
 
 
 def stop(
@@ -27,7 +56,7 @@ def stop(
     position = _read_position(machine, token, storage)
     part.change(
         rebuild_id=rebuild_id,
-        rebuild_state=RebuildState.STOPPED.value,
+        rebuild_state=STORED[Phase.STOPPED],
         log_term=position.term,
         log_index=position.index,
         stopped_for=(*part.load().stopped_for, rebuild_id),

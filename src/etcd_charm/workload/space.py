@@ -18,20 +18,35 @@ RECENT_S: Final = 300
 """Time to finish a paged list or to revert a mistake, as in raftkvd."""
 
 
-def measure(part: StatePart[SpaceState], metrics: bytes, engine: str) -> Usage:
-    """Return the usage in a member's metrics, and remember its size for the trend."""
-    state, now_s = part.load(), int(time.time())
+def read_revision(metrics: bytes) -> int:
+    """Return the revision in a member's metrics."""
+    return read_gauge(metrics, "etcd_debugging_mvcc_current_revision")
+
+
+def _extend(
+    state: SpaceState, live_bytes: int, revision: int, engine: str
+) -> tuple[dict[int, int], dict[str, int]]:
+    """Return the last hour's sizes and revisions, with the present ones."""
+    known, now_s = {int(at_s): size for at_s, size in state.live_sizes.items()}, int(time.time())
+    samples = add_sample(known, now_s, live_bytes) if live_bytes else known
+    revisions = {at_s: one for at_s, one in state.revisions.items() if int(at_s) in samples}
+    if samples != known and now_s in samples and engine == "etcd":
+        revisions[str(now_s)] = revision
+    return dict(samples), revisions
+
+
+def record(part: StatePart[SpaceState], live_bytes: int, revision: int, engine: str) -> None:
+    """Remember a member's size for the trend."""
+    samples, revisions = _extend(part.load(), live_bytes, revision, engine)
+    part.note(live_sizes={str(at_s): size for at_s, size in samples.items()}, revisions=revisions)
+
+
+def measure(state: SpaceState, metrics: bytes, engine: str) -> Usage:
+    """Return the usage in a member's metrics."""
+    now_s, revision = int(time.time()), read_revision(metrics)
     in_use = "etcd_mvcc_db_total_size_in_use_in_bytes"
     live_bytes = read_gauge(metrics, in_use if engine == "etcd" else "raftkv_live_data_bytes")
-    known = {int(at_s): size for at_s, size in state.live_sizes.items()}
-    samples = add_sample(known, now_s, live_bytes) if live_bytes else known
-    revision = read_gauge(metrics, "etcd_debugging_mvcc_current_revision")
-    revisions = {at_s: one for at_s, one in state.revisions.items() if int(at_s) in samples}
-    if samples != known:
-        if now_s in samples and engine == "etcd":
-            revisions[str(now_s)] = revision
-        sizes = {str(at_s): size for at_s, size in samples.items()}
-        part.note(live_sizes=sizes, revisions=revisions)
+    samples, revisions = _extend(state, live_bytes, revision, engine)
     settled_s = max((at_s for at_s in samples if now_s - at_s >= RECENT_S), default=0)
     settled = revisions.get(str(settled_s), 0)
     smallest = min((size for at_s, size in samples.items() if at_s >= settled_s), default=0)

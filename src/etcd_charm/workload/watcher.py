@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from etcd_charm.cluster.manual_work import find_withdrawal
 from etcd_charm.cluster.usage import NEAR_QUOTA_PERCENT
 from etcd_charm.cluster.watching import Sample, compare
 from etcd_charm.workload import member_metrics
@@ -47,7 +48,7 @@ class Watcher:
 
     def sample_machine(self) -> Sample:
         """Look at the member's connections, service, files and disk."""
-        unit, due_s = host.read_properties(self.service, "StatusText", "MainPID"), 0
+        unit, due_s = host.read_properties(self.service, "StatusErrno", "StatusText", "MainPID"), 0
         with suppress(OSError, ValueError):
             due_s = int(self.paths.server_due.read_text())
         data, pid = self.paths.data, unit.get("MainPID", "0")
@@ -58,6 +59,7 @@ class Watcher:
         return Sample(
             peers=frozenset(remote.partition(":")[0] for remote in remotes),
             status_text=unit.get("StatusText", ""),
+            withdrawal=find_withdrawal(unit.get("StatusErrno", ""), unit.get("StatusText", "")),
             certificate_due_s=due_s if due_s <= time.time() else 0,
             problems=(has_lost_files, replace(host.read_disk(data), is_read_only=False).is_bad),
         )

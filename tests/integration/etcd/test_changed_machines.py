@@ -29,6 +29,7 @@ def moving(operator, units):
     writer.start()
     try:
         writer.wait_acknowledged(5, timeout_s=60)
+        juju.cli("fault", "crash", units[0])  # a machine that is off gets one too
         juju.cli("fault", "new-address", *units)
         juju.cli("fault", "start", *units)
         keys.endpoints = after = list_endpoints(juju.status())
@@ -69,11 +70,13 @@ def test_the_same_members_find_each_other(operator, count):
 
 
 @pytest.mark.weekly
-@pytest.mark.parametrize("shift", ["+800d", "-800d"])
+@pytest.mark.parametrize("shift", ["+400d", "+800d", "-800d"])
 def test_a_wrong_clock_is_named_and_the_unit_recovers(operator, shift):
     juju, restart = operator.juju, "systemctl restart --no-block $SERVICE"
     unit = max(set(operator.units) - {leader_of(juju.status())})
     juju.cli("fault", "clock", unit, f"--by={shift}")
+    if shift == "+400d":  # the member still has the right time, and only the hook another
+        assert "check the clock" in operator.step("true", unit)
     operator.step(restart, unit)
     operator.wait_blocked("clock", unit)
     juju.cli("fault", "heal", unit)
@@ -89,3 +92,14 @@ def test_etcd_names_the_cause_and_a_remedy_that_keeps_every_write(tmp_path):
             for unit in operator.units:
                 operator.wait_blocked("restore the old addresses, or start all machines", unit)
             operator.juju.run("etcd/leader", "rebuild-cluster", {"confirm": cluster_id})
+
+
+@pytest.mark.weekly
+def test_a_member_that_runs_out_of_memory_names_its_limit(tmp_path):
+    with deploy("raftkv", 1, tmp_path, **{"memory-limit": "200M"}) as operator:
+        operator.step("systemctl set-property --runtime $SERVICE MemoryMax=12M MemorySwapMax=0")
+        operator.step("systemctl restart --no-block $SERVICE")
+        operator.wait_blocked("raise memory-limit, which is 200M")
+        assert "[out-of-memory]" in operator.juju.run("etcd/0", "status-detail").results["unit"]
+        operator.step("systemctl set-property --runtime $SERVICE MemoryMax=200M")
+        operator.wait_healthy()

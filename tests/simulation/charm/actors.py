@@ -7,18 +7,17 @@ from etcd_charm.cluster.facts import (
     NO_MEMBER,
     Claim,
     Facts,
-    LogPosition,
     MemberId,
     PeerUnit,
-    Rebuild,
-    RebuildState,
-    Restore,
-    RestoreState,
     Rotation,
     Turn,
     UnitName,
 )
 from etcd_charm.cluster.members.leaving import Farewell
+from etcd_charm.cluster.operations.rebuild.state import LogPosition, Rebuild
+from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
+from etcd_charm.cluster.operations.restore.state import Restore
 from etcd_charm.cluster.steps import Plan
 from tests.simulation.charm.cluster_model import Cluster
 
@@ -80,13 +79,12 @@ class Unit:
     restore: Restore | None = None
     """The last restore that was prepared on this machine."""
     rebuild_id: str = ""
-    rebuild_state: RebuildState = RebuildState.NONE
+    rebuild_state: RebuildPhase = RebuildPhase.UNAWARE
     position: LogPosition = field(default_factory=LogPosition)
     stopped_for: tuple[str, ...] = ()
     restored_from: str = ""
-    restore_state: RestoreState = RestoreState.NONE
-    has_swapped: bool = False
-    """The restored data is in its place, and still being read."""
+    restore_state: RestorePhase | None = None
+    no_quorum_since_s: int = 0
     snapshot: frozenset[int] = frozenset()
     """The writes in the snapshot of that restore."""
     snapshot_has_auth: bool = False
@@ -111,6 +109,10 @@ class Unit:
     @property
     def client_url(self) -> str:
         return f"https://10.0.0.{self.name.partition('/')[2]}:2379"
+
+    @property
+    def has_swapped(self) -> bool:
+        return self.restore_state is RestorePhase.SWAPPED
 
     @property
     def is_running(self) -> bool:

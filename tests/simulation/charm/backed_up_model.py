@@ -83,7 +83,7 @@ class _Archive(LocalArchive):
     """The archiver makes one pass in each hook that asks for it. Hooks start the overdue snapshots."""
 
     def __init__(self, model: BackedUpModel, machine: FakeSystemd) -> None:
-        self._model, self._paths = model, machine.paths
+        self._model, self._paths, self._checked = model, machine.paths, None
 
     def open_store(self, bucket: object) -> FakeStore:
         return self._model.bucket

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from etcd_charm.cluster.facts import EngineFacts, name_member
 from etcd_charm.workload.engines.interface import Prepared, Wanted
 from etcd_charm.workload.machine.paths import Paths
+from tests.kit.charm_facts import change_engine
 from tests.simulation.charm.authority import to_time
 from tests.simulation.charm.handshakes import find_refusal
 from tests.simulation.charm.whole_machine import WholeMachine
@@ -66,7 +67,7 @@ class CertifiedMachine(WholeMachine):
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         found = super().inspect(token, storage)
-        return replace(found, has_related_certificate=bool(self.related_authority))
+        return change_engine(found, has_related_certificate=bool(self.related_authority))
 
     def _demand_room(self) -> None:
         self.is_behind = self.is_full

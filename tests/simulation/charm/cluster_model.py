@@ -34,6 +34,7 @@ class Member:
     """Where it listens; empty while nobody cares, which stands for its announced address."""
     is_cut_off: bool = False
     """Clients reach it, and other members do not."""
+    is_unsound: bool = False
     election_ms: int = 1000
     is_astray: bool = False
     """It answers the only voter where that was, behind the firewall, until one of them restarts."""
@@ -102,6 +103,7 @@ class Cluster:
                 is_learner=m.is_learner,
                 is_reachable=m.is_running,
                 is_cut_off=m.is_running and m.is_cut_off and self.has_quorum(),
+                is_unsound=m.is_running and m.is_unsound,
             )
             for m in self.members.values()
         )

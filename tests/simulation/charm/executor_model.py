@@ -5,8 +5,8 @@ Two borders are fakes: systemd with the other programs of the machine, and the c
 
 from __future__ import annotations
 
+import itertools
 import math
-import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -17,10 +17,9 @@ from unittest import mock
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, ClusterView, MemberId, MemberView
 from etcd_charm.cluster.interfaces.access_changes import BUILT_IN, AuthState
-from etcd_charm.workload import internal_errors, local, member_metrics, probes
+from etcd_charm.workload import internal_errors, local, probes
 from etcd_charm.workload.engines.interface import Fingerprint
 from etcd_charm.workload.interfaces import Workload
-from etcd_charm.workload.machine import host, listeners
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.fake_systemd import WRONG_VALUE, FakeSystemd, read_defect
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
@@ -94,9 +93,16 @@ class FakeApi:
         roles = {role: frozenset([permission]) for role, permission in BUILT_IN.items()}
         return AuthState(self._model.clusters[-1].has_auth, users, roles)
 
-    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
+    def list_disconnected(self, view: ClusterView, *_: float) -> frozenset[MemberId]:
         members = self._model.clusters[-1].members.values()
         return frozenset(member.member_id for member in members if not member.is_found)
+
+    def list_untimely(self, urls: Sequence[str]) -> frozenset[str]:
+        return frozenset()
+
+    def list_reachable(self, urls: Sequence[str]) -> frozenset[str]:
+        running = {unit.peer_url for unit in self._model.present if unit.is_running}
+        return frozenset(running.intersection(urls))
 
     def reserve_pause(self, urls: Sequence[str]) -> ExitStack:
         return ExitStack()
@@ -109,6 +115,9 @@ class ExecutorModel(WholeModel):
     """Units, the version in their charm, and what clients notice."""
 
     machine = FakeSystemd
+    api = FakeApi
+    packages: tuple[str, ...] = ("etcd_charm",)
+    """The charms whose borders are fakes."""
 
     def __init__(self, seed: int, folder: Path) -> None:
         super().__init__(seed, folder)
@@ -127,27 +136,29 @@ class ExecutorModel(WholeModel):
 
     def patch(self) -> ExitStack:
         stack = super().patch()
-        for owner, name, fake in (
-            (host, "run_program", lambda words, **_: self.here.run(words)),
-            (host, "stop_service", self._stop_service),
-            (host, "run_beside", self._run_scratch),
-            (host, "ensure_system_user", lambda *_: None),
-            (host, "has_account", lambda _: True),
-            (host, "maps_replaced_code", lambda pid: pid == "1"),
-            (host, "runs_from", lambda _: False),
-            (listeners, "list_taken", frozenset),
-            (shutil, "disk_usage", lambda _: SimpleNamespace(total=1 << 40, free=self.free_bytes)),
-            (local, "Admin", lambda _: FakeApi(self)),
-            (local, "Upkeep", lambda *_: FakeApi(self)),
-            (member_metrics, "fetch", lambda *_: b""),
-            (probes, "has_leader", lambda _: self.scratch_defect not in ("crashes", "hangs")),
-            (probes, "exercise", lambda _: FAULTS.get(self.scratch_defect)),
-            (probes, "read_back", lambda _: None),
-            (probes, "check_member", self._check_member),
-            (probes, "count_internal_errors", lambda *_: self.here.internal_errors),
-        ):
-            stack.enter_context(mock.patch.object(owner, name, fake))
+        fakes = {
+            "machine.host.run_program": lambda words, **_: self.here.run(words),
+            "machine.host.stop_service": self._stop_service,
+            "machine.host.run_beside": self._run_scratch,
+            "machine.host.ensure_system_user": lambda *_: None,
+            "machine.host.has_account": lambda _: True,
+            "machine.host.maps_replaced_code": lambda pid: pid == "1",
+            "machine.host.runs_from": lambda _: False,
+            "machine.listeners.list_taken": frozenset,
+            "machine.listeners._list_strangers": lambda *_: (),
+            "local.Admin": lambda _: self.api(self),
+            "local.Upkeep": lambda *_: self.api(self),
+            "member_metrics.fetch": lambda *_: b"",
+            "probes.has_leader": lambda _: self.scratch_defect not in ("crashes", "hangs"),
+            "probes.exercise": lambda _: FAULTS.get(self.scratch_defect),
+            "probes.read_back": lambda _: None,
+            "probes.check_member": self._check_member,
+            "probes.count_internal_errors": lambda *_: self.here.internal_errors,
+        }
+        for package, (name, fake) in itertools.product(self.packages, fakes.items()):
+            stack.enter_context(mock.patch(f"{package}.workload.{name}", fake))
         for name, fake in (
+            ("shutil.disk_usage", lambda _: SimpleNamespace(total=1 << 40, free=self.free_bytes)),
             ("time.monotonic", self.read_clock),
             ("time.sleep", self._sleep),
             ("os.geteuid", lambda: 1000),

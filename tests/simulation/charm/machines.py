@@ -11,12 +11,8 @@ from etcd_charm.cluster.facts import (
     DataState,
     EngineFacts,
     Facts,
-    LogPosition,
     MemberId,
     PeerUnit,
-    RebuildState,
-    Restore,
-    RestoreState,
     UnitName,
     name_member,
 )
@@ -30,6 +26,11 @@ from etcd_charm.cluster.members.leaving import (
 )
 from etcd_charm.cluster.members.membership import decide_ghosts
 from etcd_charm.cluster.members.moving import list_moves
+from etcd_charm.cluster.operations.rebuild.state import LogPosition, RebuildFacts
+from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
+from etcd_charm.cluster.operations.restore.decisions import may_serve
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
+from etcd_charm.cluster.operations.restore.state import Restore, RestoreFacts
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import (
@@ -54,7 +55,7 @@ from etcd_charm.cluster.steps import (
     SwapRestored,
     UpdateMember,
 )
-from tests.kit.charm_facts import make_facts
+from tests.kit.charm_facts import make_engine, make_facts
 from tests.simulation.charm.actors import RESTART_CHANCE, AppBag, OpenHook, Unit
 from tests.simulation.charm.cluster_model import Cluster, Member, is_closed
 
@@ -203,7 +204,7 @@ class Machines:
             )
             data = data if token else DataState.UNKNOWN
         own = unit.cluster.members.get(unit.member_id) if unit.cluster else None
-        return EngineFacts(
+        return make_engine(
             is_running=unit.is_running,
             client_url=own.client_url if own else "",
             data=data,
@@ -214,14 +215,15 @@ class Machines:
             has_left=unit.has_left,
             is_locked=unit.is_running and unit.cluster is not None and not unit.cluster.lets_in(),
             is_paused=unit.is_paused,
-            restore_id=unit.restore.restore_id if unit.restore else "",
-            restore_state=unit.restore_state,
-            has_swapped=unit.has_swapped,
-            is_swap_unrecorded=data is DataState.OURS and unit.data_token != token,
-            rebuild_id=unit.rebuild_id,
-            rebuild_state=unit.rebuild_state,
-            position=unit.position,
-            stopped_for=unit.stopped_for,
+            no_quorum_since_s=unit.no_quorum_since_s,
+            restore=RestoreFacts(
+                unit.restore.restore_id if unit.restore else "",
+                unit.restore_state,
+                is_unrecorded=data is DataState.OURS and unit.data_token != token,
+            ),
+            rebuild=RebuildFacts(
+                unit.rebuild_id, unit.rebuild_state, unit.position, unit.stopped_for
+            ),
         )
 
     def read_facts(
@@ -234,9 +236,7 @@ class Machines:
         if unit.has_broken_peers:
             peers, leavers, app = (), (), AppBag()
         engine = self.read_engine(unit, app.claim.token if app.claim else "")
-        stands_by = app.restore is not None and (
-            app.restore.unit != unit.name or unit.restore_state is RestoreState.READY
-        )
+        stands_by = not may_serve(app.restore, unit.name, engine.restore)
         facts = make_facts(
             unit=unit.name,
             settings=self.settings,
@@ -252,7 +252,7 @@ class Machines:
             cluster_id=app.cluster_id,
             leader=app.leader,
             restore=app.restore,
-            restore_step=unit.bag.restore_step if unit.bag else "",
+            restore_step=unit.bag.restore_step if unit.bag else None,
             rebuild=app.rebuild,
             rebuilt=app.rebuilt,
             rotation=app.rotation,
@@ -268,6 +268,9 @@ class Machines:
             now_s=self.now_s,
             fresh_token=f"token-{unit.name}-{self.hooks_run}",
         )
+        if facts.view is not None:
+            since_s = unit.no_quorum_since_s or self.now_s
+            unit.no_quorum_since_s = 0 if facts.view.has_quorum else since_s
         return replace(facts, reached=self.list_reached(list_moves(facts)))
 
     def list_reached(self, urls: Collection[str]) -> frozenset[str]:
@@ -311,7 +314,7 @@ class Machines:
                 self._stop_engine(unit)
             case StopForRebuild(rebuild_id):
                 self._stop_engine(unit)
-                unit.rebuild_id, unit.rebuild_state = rebuild_id, RebuildState.STOPPED
+                unit.rebuild_id, unit.rebuild_state = rebuild_id, RebuildPhase.STOPPED
                 unit.stopped_for += (rebuild_id,)
                 index = self.rng.randrange(1, 5) if unit.cluster is not None else 0
                 # Older clusters have had more elections.
@@ -325,7 +328,7 @@ class Machines:
                 if unit.has_swapped:
                     self._swap_restored(unit, restore_id)
                 else:
-                    unit.restore_state = RestoreState.FAILED
+                    unit.restore_state = RestorePhase.FAILED
             case SwapRestored(restore_id):
                 self._swap_restored(unit, restore_id)
             case EndLostRestore():
@@ -341,7 +344,7 @@ class Machines:
             assert not other.is_running, f"{other.name} runs while {unit.name} is forced"
         member = unit.cluster.members.get(unit.member_id)
         if member is None:
-            unit.rebuild_state, unit.stopped_for = RebuildState.FAILED, ()
+            unit.rebuild_state, unit.stopped_for = RebuildPhase.FAILED, ()
             return
         unit.cluster.removed |= set(unit.cluster.members) - {unit.member_id}
         unit.cluster.members = {unit.member_id: member}
@@ -349,21 +352,20 @@ class Machines:
         member.is_learner, member.is_running = False, True
         unit.started_with = self.describe_wanted(unit, self.app)
         self._listen(unit)
-        unit.rebuild_state = RebuildState.REBUILT
+        unit.rebuild_state = RebuildPhase.REBUILT
 
     def _swap_restored(self, unit: Unit, restore_id: str) -> None:
         """Start a cluster of one on the restored data, or put the former data back."""
         order = unit.restore
         if order is None or order.restore_id != restore_id:
             return
-        if unit.restore_state is not RestoreState.READY:
-            return
         if unit.has_swapped:
-            unit.has_swapped, unit.restore_state = False, RestoreState.RESTORED
+            unit.restore_state = RestorePhase.RESTORED
+        if unit.restore_state is not RestorePhase.READY:
             return
         self._stop_engine(unit)
         if self.faults and self.rng.random() < 0.2:
-            unit.restore_state = RestoreState.FAILED
+            unit.restore_state = RestorePhase.FAILED
             return
         for other in self.present:
             assert not other.is_running, f"{other.name} runs during the swap"
@@ -379,13 +381,13 @@ class Machines:
         unit.started_with = self.describe_wanted(unit, self.app)
         self._listen(unit)
         if is_large(order):
-            unit.has_swapped = True
+            unit.restore_state = RestorePhase.SWAPPED
             raise Retry("restoring: the restored data is still being read")
-        unit.restore_state = RestoreState.RESTORED
+        unit.restore_state = RestorePhase.RESTORED
 
     def _end_lost_restore(self, unit: Unit) -> None:
         unit.data_token = unit.founded_token = unit.restored_from
-        unit.has_swapped, unit.restore_state = False, RestoreState.RESTORED
+        unit.restore_state = RestorePhase.RESTORED
         for other in self.present:
             is_alike = other.cluster is not None and other.data_token == unit.data_token
             assert not is_alike or other.cluster is unit.cluster, "two clusters have one token"
@@ -435,7 +437,7 @@ class Machines:
         member = unit.cluster.members.get(unit.member_id)
         if member is None and unit.stopped_for:
             beside = [
-                other.name for other in self.present if other.rebuild_state is RebuildState.REBUILT
+                other.name for other in self.present if other.rebuild_state is RebuildPhase.REBUILT
             ]
             assert not beside, f"{unit.name} starts with its former members, beside {beside}"
         if member is not None:

@@ -2,15 +2,9 @@
 
 from dataclasses import replace
 
-from etcd_charm.cluster.facts import (
-    EngineFacts,
-    Facts,
-    LogPosition,
-    MemberId,
-    UnitName,
-    name_member,
-)
-from etcd_charm.cluster.members.rebuild import find_outlived
+from etcd_charm.cluster.facts import EngineFacts, Facts, MemberId, UnitName, name_member
+from etcd_charm.cluster.operations.rebuild.decisions import find_outlived
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
 from etcd_charm.cluster.steps import (
     ForceAlone,
     Plan,
@@ -19,6 +13,7 @@ from etcd_charm.cluster.steps import (
     Step,
     StopForRebuild,
 )
+from tests.kit.charm_facts import change_engine
 from tests.simulation.charm.actors import OpenHook, Unit
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.world import World
@@ -59,11 +54,9 @@ class ReturningWorld(World):
         return unit
 
     def read_engine(self, unit: Unit, token: str) -> EngineFacts:
-        return replace(
-            super().read_engine(unit, token),
-            is_homeless=unit.name in self.homeless,
-            outlived=self.outlived.get(unit.name, ""),
-        )
+        found = super().read_engine(unit, token)
+        rebuild = replace(found.rebuild, outlived=self.outlived.get(unit.name, ""))
+        return change_engine(found, is_homeless=unit.name in self.homeless, rebuild=rebuild)
 
     def _execute(self, unit: Unit, step: Step, facts: Facts) -> None:
         if isinstance(step, (StartMember, ForceAlone)):

@@ -12,7 +12,7 @@ import pytest
 from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members.leaving import Farewell, LeaveDecision, decide_leave
-from etcd_charm.cluster.members.restore import GATHER_S
+from etcd_charm.cluster.operations.restore.decisions import GATHER_S
 from tests.kit.sweeps import FIRST_SEED, SWEEP, long_after_first
 from tests.simulation.charm.machines import Rules
 from tests.simulation.charm.operator import COMMANDS, Operator

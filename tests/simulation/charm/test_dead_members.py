@@ -72,3 +72,17 @@ def test_a_dead_unit_does_not_keep_the_turn(deploy):
     living = [one for one in model.machines if one.actor.name != "etcd/1"]
     step_until(model, lambda: all(one.config["log-level"] == "debug" for one in living))
     assert len(model.clusters[-1].members) == 3
+
+
+def test_a_manual_stop_spares_a_member_for_its_15_minutes_even_if_the_machine_crashes(deploy):
+    model = deploy(4)
+    cluster, agent = model.clusters[-1], model.agents["etcd/3"]
+    model.configure(OPTION, "1m")
+    agent.machine.stop()
+    stopped_s = model.now_s
+    wait(model, 10)
+    model.switch_off(agent)
+    while len(cluster.members) == 4 and model.now_s < stopped_s + 1500:
+        model.now_s += 100
+        model.run_hook(model.agents[model.leader], "update_status")
+    assert 900 + 60 <= model.now_s - stopped_s < 1300

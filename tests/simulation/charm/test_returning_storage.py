@@ -10,7 +10,7 @@ import pytest
 
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members import membership
-from etcd_charm.cluster.members.rebuild import GIVEN_UP, describe_hold, find_obstacle
+from etcd_charm.cluster.operations.rebuild.decisions import GIVEN_UP, describe_hold, find_obstacle
 from tests.kit.sweeps import FIRST_SEED, long_after_first
 from tests.simulation.charm.actors import Unit
 from tests.simulation.charm.returning_world import ReturningWorld

@@ -98,7 +98,7 @@ FAILURES: dict[str, Failure] = {
     # "wrong value" needs an operator's action. Without one, the scrub reports it as "diverged".
     **{name: failure for name, failure in DAMAGE.items() if name != "wrong value"},
     "one reboot": ExecutorModel.reboot_one,
-    "new Juju leader": lambda model, agent: model._lead(agent.actor.name),
+    "new Juju leader": lambda model, agent: model.change_leader(agent.actor.name),
     "power cut": cut_all_power,
     "goal-state fails": break_goal_state,
     "upgrade": upgrade,

@@ -18,14 +18,9 @@ from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import (
-    ClusterView,
-    DataState,
-    EngineFacts,
-    MemberId,
-    Restore,
-    RestoreState,
-)
+from etcd_charm.cluster.facts import ClusterView, DataState, EngineFacts, MemberId
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
+from etcd_charm.cluster.operations.restore.state import Restore, RestoreFacts
 from etcd_charm.cluster.steps import (
     GiveUpRestore,
     KeepAccess,
@@ -46,6 +41,7 @@ from etcd_charm.workload.engines.interface import (
     Wanted,
 )
 from etcd_charm.workload.machine.state import Values
+from tests.kit.charm_facts import change_engine
 from tests.simulation.charm.harm import check_harmless
 from tests.unit.etcd_charm.fake_engine import FakeEngine, FakeStateStore
 
@@ -123,11 +119,11 @@ class WholeMachine(FakeEngine):
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         found = self.model.read_engine(self.actor, token)
         if self.lacks_storage and found.data is not DataState.NEW:
-            found = replace(found, data=DataState.UNMOUNTED)
+            found = change_engine(found, data=DataState.UNMOUNTED)
         disk = Disk(1 << 30, 0) if self.is_full else found.disk
-        found = replace(found, no_quorum_since_s=self.no_quorum_since_s)
+        found = change_engine(found, no_quorum_since_s=self.no_quorum_since_s)
         if self.is_failing:
-            found = replace(
+            found = change_engine(
                 found,
                 is_running=True,
                 is_ready=False,
@@ -135,8 +131,12 @@ class WholeMachine(FakeEngine):
                 start_progress="out of memory",
             )
         elif self._awaits_leader():
-            found = replace(found, is_ready=False, start_progress="starting: waiting for a leader")
-        return replace(found, restore_problem=self.restore_problem, disk=disk)
+            found = change_engine(
+                found, is_ready=False, start_progress="starting: waiting for a leader"
+            )
+        return change_engine(
+            found, restore=replace(found.restore, problem=self.restore_problem), disk=disk
+        )
 
     def _awaits_leader(self) -> bool:
         """Whether this member joins a cluster without a leader: it serves no client then."""
@@ -203,7 +203,7 @@ class WholeMachine(FakeEngine):
             case SwapRestored():
                 self.model.check_age(self.actor, self.ordered_s)
                 self._archive_present()
-                if self.actor.restore_state is RestoreState.FAILED:
+                if self.actor.restore_state is RestorePhase.FAILED:
                     return
                 with self.model.check_revisions(self.restored_revision):
                     self.model.carry_out(self.actor, step)
@@ -218,7 +218,7 @@ class WholeMachine(FakeEngine):
 
     def _archive_present(self) -> None:
         """Fail as the machine does where the archive of the former data cannot be written."""
-        if self.target is None or self.actor.restore_state is not RestoreState.READY:
+        if self.target is None or self.actor.restore_state is not RestorePhase.READY:
             return
         self.model.stop(self.actor)
         if self.target.is_file():
@@ -230,8 +230,8 @@ class WholeMachine(FakeEngine):
         order = self.actor.restore
         if order is None or order.restore_id != restore_id:
             return
-        if self.actor.restore_state is RestoreState.READY:
-            self.actor.restore_state, self.restore_problem = RestoreState.FAILED, reason
+        if self.actor.restore_state is RestorePhase.READY:
+            self.actor.restore_state, self.restore_problem = RestorePhase.FAILED, reason
 
     # --- what actions ask for ---
 
@@ -324,7 +324,7 @@ class WholeMachine(FakeEngine):
         self.prepare(wanted, storage)
         actor = self.actor
         actor.restore = Restore(options.restore_id, actor.name, options.token)
-        actor.restore_state, self.restore_problem = RestoreState.READY, ""
+        actor.restore_state, self.restore_problem = RestorePhase.READY, ""
         # A restorer that is joining again has no data of its own.
         ours = (unit.cluster for unit in self.model.present if unit.data_token == wanted.token)
         actor.snapshot, actor.replaces = kept, actor.cluster or next(filter(None, ours), None)
@@ -333,15 +333,13 @@ class WholeMachine(FakeEngine):
         self.target = options.target if options.keeps_backup else None
         self.restored.append(options)
         self.restored_revision = max(options.seen_revision, len(kept)) + REVISION_MARGIN
-        return RestoreReport(RestoreState.READY, revision=self.restored_revision)
+        return RestoreReport(self.read_restore().progress, revision=self.restored_revision)
 
     def read_restore(self) -> RestoreReport:
         order = self.actor.restore
+        restore_id = order.restore_id if order else ""
         return RestoreReport(
-            self.actor.restore_state,
-            problem=self.restore_problem,
-            restore_id=order.restore_id if order else "",
-            has_swapped=self.actor.has_swapped,
+            RestoreFacts(restore_id, self.actor.restore_state, self.restore_problem)
         )
 
 

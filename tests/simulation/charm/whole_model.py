@@ -23,7 +23,7 @@ from charm import EtcdCharm
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, UnitName, name_member
 from etcd_charm.cluster.members import leaving
-from etcd_charm.cluster.members.restore import GATHER_S
+from etcd_charm.cluster.operations.restore.decisions import GATHER_S
 from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.reconcile.relations import bags
@@ -219,7 +219,7 @@ class WholeModel(Machines):
         )
         self.agents[name] = Agent(actor, machine, context)
         if self.leader is None:
-            self._lead(name)
+            self.change_leader(name)
         self._tell_goal_state()
 
     def open_workload(self, machine: WholeMachine) -> Workload:
@@ -245,7 +245,7 @@ class WholeModel(Machines):
         others = [unit for unit in self.staying if not self.agents[unit.name].is_down]
         if self.leader == agent.actor.name and others:
             agent.due = [hook for hook in agent.due if hook != "leader_elected"]
-            self._lead(others[0].name)
+            self.change_leader(others[0].name)
 
     def switch_on(self, agent: Agent) -> None:
         """The member starts with the files that it has, before any hook."""
@@ -318,7 +318,7 @@ class WholeModel(Machines):
                     agent.machine.options_seen = dict(self.options)
                     self._wake(agent, NOTICE_S)
 
-    def _lead(self, name: UnitName) -> None:
+    def change_leader(self, name: UnitName) -> None:
         self.leader = name
         self.agents[name].due.append("leader_elected")
 
@@ -495,7 +495,7 @@ class WholeModel(Machines):
             candidates = self.staying or self.present
             candidates = [u for u in candidates if not self.agents[u.name].is_down] or candidates
             if candidates:
-                self._lead(self.rng.choice(candidates).name)
+                self.change_leader(self.rng.choice(candidates).name)
         del self.agents[agent.actor.name]
         self._tell_goal_state()
         self._notify(agent.actor.name, "relation_changed")

@@ -18,14 +18,15 @@ from etcd_charm.cluster.facts import (
     DataState,
     Facts,
     PeerUnit,
-    Rebuild,
-    Restore,
-    RestoreState,
     Rotation,
     UnitName,
 )
 from etcd_charm.cluster.interfaces import rotation
-from etcd_charm.cluster.members import rebuild, restore
+from etcd_charm.cluster.operations.rebuild import decisions as rebuild
+from etcd_charm.cluster.operations.rebuild.state import Rebuild
+from etcd_charm.cluster.operations.restore import decisions as restore
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
+from etcd_charm.cluster.operations.restore.state import Restore
 from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import MEMBERSHIP_STEPS, Plan, Step
@@ -111,7 +112,7 @@ class World(Machines):
         number = self.hooks_run
         gathers = self.rng.random() < 0.8  # the rest was begun by an earlier charm
         order = Restore(f"restore-{number}", unit.name, f"token-{number}", gathers)
-        unit.restore, unit.restore_state = order, RestoreState.READY
+        unit.restore, unit.restore_state = order, RestorePhase.READY
         unit.snapshot, unit.replaces = frozenset(unit.cluster.writes), unit.cluster
         unit.snapshot_has_auth = self.rng.random() < 0.5 and self.settings.has_auth
         unit.restored_from = self.app.claim.token
@@ -124,8 +125,7 @@ class World(Machines):
     def cancel_restore(self, facts: Facts) -> None:
         """Have the leader give a restore up, unless the restored data serves already."""
         order = facts.record.restore
-        late = (restore.SWAPPED, RestoreState.RESTORED.value)
-        if order is not None and restore.read_state(facts, order) not in late:
+        if order is not None and not restore.refuse_cancel(facts, order):
             self.app.restore = restore.cancel(facts, order)
             self.app_version += 1
 
@@ -305,6 +305,7 @@ class World(Machines):
             or app.makes_authorities
             or app.ends_restore
             or app.rebuild is not None
+            or app.ends_rebuild
             or app.rotation is not None
         ) and self.leader != unit.name:
             return False
@@ -339,8 +340,8 @@ class World(Machines):
             self.app.claim = app.claim
         if app.access is not None:
             self.app.access = app.access
-        if app.rebuild is not None:
-            self.app.rebuild = app.rebuild if isinstance(app.rebuild, Rebuild) else None
+        if app.rebuild is not None or app.ends_rebuild:
+            self.app.rebuild = app.rebuild
         self.app.rebuilt = app.rebuilt or self.app.rebuilt
         if app.rotation is not None:
             self.app.rotation = app.rotation if isinstance(app.rotation, Rotation) else None
@@ -376,9 +377,9 @@ class World(Machines):
             plan.restart_wanted,
             turn_done=plan.turn_done,
             server_authorities=role,
-            restore_step=restore.describe_step(facts),
+            restore_step=restore.publish_step(facts),
             rotation_step=rotation.describe_step(facts),
-            rebuild_step=rebuild.describe_step(facts),
+            rebuild_step=rebuild.publish_step(facts),
             reached=facts.reached,
             has_unlisted_data=facts.has_unlisted_data and not member_id,
         )

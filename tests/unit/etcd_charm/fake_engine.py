@@ -23,14 +23,15 @@ from etcd_charm.cluster.facts import (
     ClusterView,
     DataState,
     EngineFacts,
-    LogPosition,
     MemberId,
-    RebuildState,
-    RestoreState,
     UnitName,
     name_member,
 )
 from etcd_charm.cluster.interfaces.access_changes import AuthState
+from etcd_charm.cluster.operations.rebuild.state import LogPosition, RebuildFacts
+from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
+from etcd_charm.cluster.operations.restore.state import RestoreFacts
 from etcd_charm.cluster.recovery import Records
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
@@ -78,6 +79,7 @@ from kvbackup.archiver.report import ArchiveReport
 from kvbackup.storage.bucket import Bucket
 from kvclient import RequestError
 from kvclient.archive.stream import Part
+from tests.kit.charm_facts import make_engine
 from tests.kit.memory_storage import FakeStore
 from tests.simulation.charm.cluster_model import Cluster
 
@@ -153,16 +155,16 @@ class FakeEngine:
         self.stopped = 0
         self.removed = False
         self.restored: list[RestoreOptions] = []
-        self.restore_state = RestoreState.NONE
-        self.restore_ends = RestoreState.RESTORED
-        self.has_swapped = False
+        self.restore_state: RestorePhase | None = None
+        self.restore_ends = RestorePhase.RESTORED
         self.engine = ""
         self.lacks = ""
         self.unsigned: set[str] = set()
         """Addresses that a related authority has not put into the server certificate."""
+        self.untimely: set[str] = set()
         self.outlived = ""
         self.rebuild_id = ""
-        self.rebuild_state = RebuildState.NONE
+        self.rebuild_state = RebuildPhase.UNAWARE
         self.position = LogPosition()
         self.cared: list[tuple[str, object, bool]] = []
         self.hashes: dict[str, int] = {}
@@ -257,26 +259,28 @@ class FakeEngine:
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         has_member = self.data in (DataState.OURS, DataState.FOREIGN, DataState.DAMAGED)
         served = self.prepared[-1].addresses.served if self.prepared else ()
-        return EngineFacts(
+        return make_engine(
             server_names=frozenset(served) - self.unsigned,
             is_running=self.is_running,
             is_paused=self.store.member.load().paused,
             disk=self.disk,
             expires_in_days=self.expires_in_days,
             client_url=self.client_url,
-            outlived=self.outlived,
-            rebuild_id=self.rebuild_id,
-            rebuild_state=self.rebuild_state,
-            position=self.position,
+            rebuild=RebuildFacts(
+                self.rebuild_id, self.rebuild_state, self.position, outlived=self.outlived
+            ),
             data=self.data if token or not has_member else DataState.UNKNOWN,
             damage=self.damage if self.data is DataState.DAMAGED else None,
             started_with=self.started_with,
             founded_token=self.founded_token,
             has_left=self.store.member.load().has_left,
-            restore_id=self.restored[-1].restore_id if self.restored else "",
-            restore_state=self.restore_state,
-            has_swapped=self.has_swapped,
+            restore=RestoreFacts(
+                self.restored[-1].restore_id if self.restored else "", self.restore_state
+            ),
         )
+
+    def record_samples(self, engine: EngineFacts, view: ClusterView | None) -> None:
+        """It measures no trends."""
 
     def finish_start(self, engine: EngineFacts) -> EngineFacts:
         return engine
@@ -290,8 +294,11 @@ class FakeEngine:
     def read_auth(self, view: ClusterView, expected: Access) -> AuthState | None:
         return None
 
-    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
+    def list_disconnected(self, view: ClusterView, listen_s: float) -> frozenset[MemberId]:
         return frozenset(one.member_id for one in view.members if not one.is_reachable)
+
+    def list_untimely(self, urls: Sequence[str]) -> frozenset[str]:
+        return frozenset(self.untimely.intersection(urls))
 
     def check_requests(self) -> None:
         """Its member gives no internal errors but those of `probe_members`."""
@@ -349,16 +356,16 @@ class FakeEngine:
                 self.is_running, self.data = False, DataState.NEW
             case StopForRebuild(rebuild_id):
                 self.is_running, self.rebuild_id = False, rebuild_id
-                self.rebuild_state = RebuildState.STOPPED
+                self.rebuild_state = RebuildPhase.STOPPED
             case ForceAlone():
-                self.rebuild_state = RebuildState.REBUILT
+                self.rebuild_state = RebuildPhase.REBUILT
                 self.give_cluster(name_member(self.unit))
             case KeepAccess(access):
                 self.access.append(access)
             case DropFormerCopy():
                 self.has_former_copy = False
             case GiveUpRestore():
-                self.restore_state = RestoreState.FAILED
+                self.restore_state = RestorePhase.FAILED
             case SwapRestored():
                 self.restore_state = self.restore_ends
                 self.give_cluster(name_member(self.unit))
@@ -495,20 +502,22 @@ class FakeEngine:
             raise NeedsOperator(Code.BACKUP_FAILING, self.lacks)
         self.prepare(wanted, storage)
         self.restored.append(options)
-        self.restore_state = RestoreState.READY
-        return RestoreReport(RestoreState.READY, revision=10_000_005, roles=self.restored_roles)
+        self.restore_state = RestorePhase.READY
+        return RestoreReport(
+            self.read_restore().progress, revision=10_000_005, roles=self.restored_roles
+        )
 
     def read_restore(self) -> RestoreReport:
         if not self.restored:
             return RestoreReport()
         backup = self.restored[-1].target / "etcd-data-before-restore.tar.gz"
-        is_done = self.restore_state is RestoreState.RESTORED
+        is_done = self.restore_state is RestorePhase.RESTORED
+        problem = (
+            "the new data does not start" if self.restore_state is RestorePhase.FAILED else ""
+        )
         return RestoreReport(
-            self.restore_state,
+            RestoreFacts(self.restored[-1].restore_id, self.restore_state, problem),
             backup if is_done and self.restored[-1].keeps_backup else None,
-            "" if self.restore_state is not RestoreState.FAILED else "the new data does not start",
-            restore_id=self.restored[-1].restore_id,
-            has_swapped=self.has_swapped,
         )
 
     def read_revision(self, urls: Sequence[str] | str) -> int:
@@ -563,6 +572,9 @@ class FakeEngine:
 
     def check_bucket(self, bucket: Bucket) -> str:
         return self.bucket_store.problem
+
+    def record_bucket_check(self) -> None:
+        """Every hook asks the bucket."""
 
     def show_metrics(
         self,

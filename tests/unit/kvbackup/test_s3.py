@@ -253,6 +253,7 @@ def test_a_bucket_is_asked_anew_when_it_has_changed_or_some_minutes_later(tmp_pa
         bucket = replace(bucket, access_key="right")
         assert workload.check_bucket(bucket) == workload.check_bucket(bucket) == ""
         assert len(asked) == 2
+        workload.record_bucket_check()
         memory.bucket.change(bucket_asked_s=memory.bucket.load().bucket_asked_s - GOOD_HOLDS_S)
         assert workload.check_bucket(bucket) == ""
         assert len(asked) == 3

@@ -12,6 +12,7 @@ from typing import Final
 from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.backups.records import SnapshotRecord
 from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.settings import Settings
 
 DEFAULT_SCHEDULE: Final = "daily"
@@ -59,7 +60,7 @@ def decide_snapshot(facts: Facts, scheduled_s: int | None) -> Job | None:
 
 def can_back_up(facts: Facts) -> bool:
     """Whether this unit is the Juju leader of a cluster that has all its data and a quorum."""
-    if not facts.is_leader or facts.is_dying or facts.record.restore or facts.record.rebuild:
+    if not facts.is_leader or facts.is_dying or facts.forbids(Work.BACKUP_JOB):
         return False
     return facts.view is not None and facts.view.has_quorum and not facts.view.is_being_filled
 

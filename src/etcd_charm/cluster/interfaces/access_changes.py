@@ -124,7 +124,7 @@ def list_edited_roles(state: AuthState) -> Iterator[str]:
 
 
 def _is_new(state: AuthState, access: Access, user: UserSpec) -> bool:
-    may_add = access.adds_issued or user.is_newer_than_data
+    may_add = (access.adds_issued and not user.was_created) or user.is_newer_than_data
     return may_add and user.name not in state.users and user.last_roles != ()
 
 

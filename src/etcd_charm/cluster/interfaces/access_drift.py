@@ -27,6 +27,7 @@ from etcd_charm.cluster.interfaces.access import (
 )
 from etcd_charm.cluster.interfaces.access_changes import AuthState, list_changes, list_edited_roles
 from etcd_charm.cluster.notices import REPORTED_S
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.steps import KeepAccess, Plan
 
 RETRY_S: Final = 5
@@ -41,7 +42,7 @@ def find_expected(facts: Facts) -> Access | None:
     view, record = facts.view, facts.record
     if view is None or not view.has_quorum or view.standby is not None or view.is_fenced:
         return None
-    if facts.is_dying or record.restore or record.rebuild:
+    if facts.is_dying or facts.forbids(Work.ACCESS_REPAIR):
         return None
     if record.cluster_id not in ("", f"{view.cluster_id:x}"):
         return None  # restored by hand: the record describes other data

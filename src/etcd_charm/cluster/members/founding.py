@@ -47,7 +47,7 @@ def _may_give_back(facts: Facts) -> bool:
         and facts.record.claim is not None
         and facts.record.claim.unit == facts.unit
         and facts.engine.data is DataState.NEW
-        and not facts.engine.founded_token
+        and not facts.engine.membership.founded_token
     )
 
 
@@ -79,7 +79,7 @@ def decide_founding(facts: Facts) -> Plan:
 
 
 def _found(facts: Facts, claim: Claim) -> Plan:
-    if facts.engine.founded_token == claim.token:
+    if facts.engine.membership.founded_token == claim.token:
         return Plan(
             blocked=Code.BOOTSTRAP_LOST.report("the data of the founded cluster is missing here")
         )

@@ -22,6 +22,7 @@ from etcd_charm.cluster.facts import NO_MEMBER, DataState, Facts, MemberView, na
 from etcd_charm.cluster.manual_work import EDITED
 from etcd_charm.cluster.members.repair import find_damage, has_healthy_majority
 from etcd_charm.cluster.members.turns import holds_turn
+from etcd_charm.cluster.operations.trial import decisions as trial
 from etcd_charm.cluster.steps import (
     BeginRepair,
     ForceAlone,
@@ -66,7 +67,7 @@ class Exemption(NamedTuple):
 
 def _is_ordered(facts: Facts) -> bool:
     """Whether the operator has ordered a pause, a restore or a rebuild. Each action has its own checks."""
-    return facts.engine.is_paused or bool(facts.record.restore or facts.record.rebuild)
+    return facts.engine.is_paused or facts.operation is not None
 
 
 def is_alone(facts: Facts) -> bool:
@@ -112,7 +113,11 @@ def _awaits_quorum(facts: Facts) -> bool:
     if facts.view is not None and facts.view.has_quorum:
         return False
     crashing = {peer.unit for peer in facts.peers if peer.is_crashing} & facts.units_alive
-    return engine.is_locked or engine.is_crashing or (engine.is_stuck and not crashing)
+    return (
+        engine.process.is_locked
+        or engine.process.is_crashing
+        or (engine.process.is_stuck and not crashing)
+    )
 
 
 def cannot_elect(facts: Facts) -> bool:
@@ -126,7 +131,7 @@ def cannot_elect(facts: Facts) -> bool:
     that hangs may go on, and would find nobody left to vote with. Only voters tell that: a learner that
     starts without a leader may not come to answer, whatever its files say.
     """
-    view, own, since_s = facts.view, facts.member, facts.engine.no_quorum_since_s
+    view, own, since_s = facts.view, facts.member, facts.engine.process.no_quorum_since_s
     if view is None or view.leader_id != NO_MEMBER or own is None or not own.is_reachable:
         return False
     failing = {peer.unit for peer in facts.peers if peer.has_not_started} & facts.units_alive
@@ -145,18 +150,23 @@ def _is_out_of_service(facts: Facts) -> bool:
     settings that the charm has since reset.
     """
     lacks_quorum = facts.view is None or not facts.view.has_quorum
-    is_outdated = facts.engine.has_lost_address or facts.engine.started_with == EDITED
+    is_outdated = facts.engine.membership.has_lost_address or facts.engine.started_with == EDITED
     return facts.engine.manual.has_files_back or (is_outdated and lacks_quorum)
 
 
 def _needs_another_engine(facts: Facts) -> bool:
-    """Whether a trial was cut short, or the quorum is lost already and a rollback may bring it back."""
-    return facts.engine.upgrade.is_on_trial or facts.view is None or not facts.view.has_quorum
+    """Whether the quorum is lost and a rollback may bring it back, or a trial was cut short.
+
+    A member on trial that takes part waits like any other: the quorum may rest on it by now.
+    """
+    if facts.view is None or not facts.view.has_quorum:
+        return True
+    return trial.must_repeat(facts) and not (facts.member is not None and facts.member.takes_part)
 
 
 def _is_of_another_cluster(facts: Facts) -> bool:
     """Whether both the token file and the data's own cluster ID differ from this cluster's."""
-    found, own = facts.engine.identity, facts.record.cluster_id
+    found, own = facts.engine.storage.identity, facts.record.cluster_id
     if found is None or not own:
         return False
     return facts.engine.data is DataState.FOREIGN and found.cluster_id != int(own, 16)
@@ -169,7 +179,7 @@ def _is_removed(facts: Facts) -> bool:
 
 def _is_unlisted(facts: Facts) -> bool:
     """Whether a quorum says that the data is neither this unit's member's nor a running one's."""
-    view, found, own = facts.view, facts.engine.identity, facts.member
+    view, found, own = facts.view, facts.engine.storage.identity, facts.member
     if view is None or not view.has_quorum or (own is not None and own.is_reachable):
         return False
     needed = {one.member_id for one in view.members if one.is_reachable or one == own}
@@ -262,11 +272,13 @@ def _leaves_majority(facts: Facts, step: Step) -> bool:
     """Whether a majority of the present voters takes part without the step's member.
 
     Giving up data also needs that majority to be free of faults. A restart does not: it may be the cure.
+    An unsound voter counts only for the restart of another one, so that slow disks block no change.
     """
     view, target = facts.view, _find_target(facts, step)
     if view is None or not view.has_quorum:
         return False
     if isinstance(step, REPLACEMENTS) and not _removes_another(facts, step):
         return has_healthy_majority(facts, view)
-    others = sum(voter.takes_part for voter in view.voters if voter != target)
+    is_cure = isinstance(step, RESTARTS) and target is not None and target.is_unsound
+    others = sum(v.takes_part if is_cure else v.is_sound for v in view.voters if v != target)
     return others > len(view.voters) // 2

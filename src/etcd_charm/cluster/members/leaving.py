@@ -47,7 +47,8 @@ from etcd_charm.cluster.facts import (
     number_of,
 )
 from etcd_charm.cluster.members.membership import await_listing, keeps_quorum_without
-from etcd_charm.cluster.members.rebuild import describe_hold
+from etcd_charm.cluster.operations import dispatch
+from etcd_charm.cluster.operations.rebuild.decisions import describe_hold
 from etcdwire.data_classes import frozen
 
 LEAVE_TRIES = 20
@@ -96,22 +97,11 @@ class LeaveDecision:
 
 
 def must_take_part(facts: Facts) -> bool:
-    """Whether a restore or a rebuild under way needs this unit, although it leaves.
-
-    Juju does not announce new databags of peers to a dying unit. So a dying leader cannot learn
-    how a restore on another unit ends: it leaves, and the next leader records the outcome.
-    """
-    if not facts.is_dying or not facts.units_alive or facts.engine.has_left:
-        return False
-    if facts.record.restore is not None:
-        if facts.record.restore.unit == facts.unit:
-            return True
-        return not facts.is_leader and facts.engine.data is DataState.OURS
-    if facts.record.rebuild is None:
-        return False
-    if facts.record.rebuild.unit:
-        return facts.record.rebuild.unit == facts.unit
-    return facts.engine.data is DataState.OURS  # its log may be the most recent, or the only one
+    """Whether a restore or a rebuild under way needs this unit, although it leaves."""
+    is_leaving = (
+        facts.is_dying and bool(facts.units_alive) and not facts.engine.membership.has_left
+    )
+    return is_leaving and dispatch.needs_leaver(facts)
 
 
 def decide_leave(facts: Facts) -> LeaveDecision:
@@ -119,16 +109,14 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     if not facts.is_dying:
         farewell = Farewell.SERVE if facts.engine.disk.is_local else Farewell.STOP
         return LeaveDecision(farewell, reason="the unit stays, only its storage goes")
-    if facts.engine.has_left:
+    if facts.engine.membership.has_left:
         return LeaveDecision(Farewell.STOP, reason="it has left already")
     if not facts.units_alive:
         return LeaveDecision(Farewell.STOP, reason="the whole application goes")
     if must_take_part(facts):
         reason = "a restore or a rebuild under way needs this unit: Juju repeats the hook"
         return LeaveDecision(Farewell.TAKE_PART, reason=reason)
-    if facts.record.restore is not None or (
-        facts.record.rebuild is not None and facts.record.rebuild.unit
-    ):
+    if dispatch.replaces_members(facts):
         return LeaveDecision(Farewell.STOP, reason="a restore or a rebuild replaces the members")
     if facts.engine.data is DataState.FOREIGN:
         return LeaveDecision(Farewell.STOP, reason="its data is not this cluster's")
@@ -137,13 +125,13 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     if facts.engine.data is DataState.UNMOUNTED and not has_quorum:
         reason = "the cluster has no quorum without its storage, which is not mounted: mount it"
         return LeaveDecision(Farewell.RETRY, reason=reason)
-    if facts.record.rebuild is not None:
+    if facts.operation is not None:
         return LeaveDecision(Farewell.STOP, reason="it has no log for the rebuild")
     may_be_ours = facts.engine.data in (DataState.OURS, DataState.UNKNOWN)
-    has_run = may_be_ours and not facts.engine.is_homeless
+    has_run = may_be_ours and not facts.engine.storage.is_homeless
     if not has_run and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
-    damage = facts.engine.damage
+    damage = facts.engine.storage.damage
     if damage is not None and damage.cause is Cause.DAMAGED and not has_quorum:
         return LeaveDecision(Farewell.RETRY, reason=NO_QUORUM)  # most of it can be salvaged
     if not may_be_ours and not has_quorum:
@@ -190,6 +178,8 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
         reason = (
             "without this member the others that take part are no majority: see the action health"
         )
+        if stalled := [voter.name for voter in survivors if voter.is_unsound]:
+            reason = f"leaving once the disk of {', '.join(stalled)} no longer stalls"
         return LeaveDecision(Farewell.RETRY, own.member_id, helpers=helpers, reason=reason)
     heir = NO_MEMBER
     if view.leader_id == own.member_id and survivors:
@@ -211,7 +201,7 @@ def _order_survivors(facts: Facts, view: ClusterView, own: MemberView) -> tuple[
         sorted(
             others,
             key=lambda v: (
-                v.is_full or v.is_cut_off,
+                v.is_full or v.is_cut_off or v.is_unsound,
                 v.name not in staying,
                 -v.applied_index,
                 v.name,

@@ -18,8 +18,8 @@ from etcd_charm.cluster.facts import (
 )
 from etcd_charm.cluster.members import guard
 from etcd_charm.cluster.members.moving import choose_announced_url, is_unreached
-from etcd_charm.cluster.members.rebuild import describe_hold
 from etcd_charm.cluster.members.rollout import is_restart_due
+from etcd_charm.cluster.operations.rebuild.decisions import describe_hold
 from etcd_charm.cluster.steps import (
     AddLearner,
     Plan,
@@ -72,7 +72,7 @@ def _find_awaited_founder(facts: Facts) -> str:
     """Return the founder, for a unit without data: the cluster ID may arrive before its databag."""
     claim = facts.record.claim
     is_awaited = claim is not None and claim.unit in facts.units_alive - {facts.unit}
-    return claim.unit if claim and is_awaited and facts.engine.is_homeless else ""
+    return claim.unit if claim and is_awaited and facts.engine.storage.is_homeless else ""
 
 
 def _start_entered(facts: Facts, member: MemberView) -> Plan:
@@ -90,7 +90,7 @@ def _has_outdated_list(facts: Facts, member: MemberView) -> bool:
 
     It would ask at the former addresses for ever. etcd also refuses a list that is not the present one.
     """
-    view, first = facts.view, facts.engine.first_urls
+    view, first = facts.view, facts.engine.membership.first_urls
     if view is None or not view.has_quorum or member.name or not first:
         return False
     others = {url for other in view.members if other.name for url in other.peer_urls}
@@ -209,9 +209,12 @@ def decide_membership(facts: Facts) -> Plan:
         return _decide_stopped(facts)
     view = facts.view
     if view is None or not view.has_quorum:
-        if facts.engine.is_locked and facts.client_url.startswith("http://"):
+        if facts.engine.process.is_locked and facts.client_url.startswith("http://"):
             return Plan(blocked=LOCKED)
-        reason = facts.engine.start_progress or "waiting for the cluster to answer with a quorum"
+        reason = (
+            facts.engine.process.start_progress
+            or "waiting for the cluster to answer with a quorum"
+        )
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     if member is None:
         waiting = await_listing(facts, view)
@@ -248,7 +251,7 @@ def _describe_unheard(facts: Facts) -> str:
     The cluster may have gone on without this member, and several such members may be a majority of their
     former list. Units that came later run no cluster, so nobody waits for their machines.
     """
-    if not facts.engine.is_homeless:
+    if not facts.engine.storage.is_homeless:
         return ""
     silent: list[UnitName] = sorted(facts.silent_units, key=number_of)
     who = ", ".join(unit for unit in silent if number_of(unit) < number_of(facts.unit))
@@ -282,7 +285,7 @@ def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
             steps=(UpdateMember(member.member_id, url), *_call_learners(facts, member)),
             waiting=Waiting("announcing a new address", WokenBy.TIMER, PROMOTE_SOON_S),
         )
-    if member.is_learner and (facts.engine.is_ready or not is_restart_due(facts)):
+    if member.is_learner and (facts.engine.process.is_ready or not is_restart_due(facts)):
         return Plan(
             steps=(Promote(member.member_id, CATCH_UP_S),),
             waiting=Waiting("catching up as a learner", WokenBy.TIMER, UNREACHABLE_RETRY_S),
@@ -375,7 +378,7 @@ def _is_named_by_us(unit: UnitName, member_name: str) -> bool:
 
 
 def keeps_quorum_without(view: ClusterView, leaver: MemberView) -> bool:
-    """Whether the voters that take part are a majority of the voters that remain."""
+    """Whether the sound voters are a majority of the voters that remain."""
     remaining = [voter for voter in view.voters if voter.member_id != leaver.member_id]
-    reachable = sum(voter.takes_part for voter in remaining)
+    reachable = sum(voter.is_sound for voter in remaining)
     return bool(remaining) and reachable > len(remaining) // 2

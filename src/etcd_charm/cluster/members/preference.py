@@ -19,7 +19,7 @@ def choose_transferee(facts: Facts) -> MemberView | None:
         (peer for peer in facts.peers if peer.zone == wanted and not peer.has_bad_disk),
         key=lambda peer: number_of(peer.unit),
     )
-    voters = {member.member_id: member for member in view.voters}
+    voters = {member.member_id: member for member in view.voters if member.is_sound}
     return next((voters[peer.member_id] for peer in there if peer.member_id in voters), None)
 
 

@@ -15,7 +15,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.facts import Facts, Refresh, UnitName, Upgrade, number_of
+from etcd_charm.cluster.facts import Facts, Refresh, UnitName, number_of
+from etcd_charm.cluster.operations.tables import Work
+from etcd_charm.cluster.operations.trial import decisions as trial
+from etcd_charm.cluster.operations.trial.state import Upgrade
 from etcd_charm.cluster.steps import UpgradeMember
 
 FROM_CHARM = "charm-"
@@ -49,7 +52,9 @@ def list_failures(facts: Facts) -> dict[UnitName, Upgrade]:
     return {
         unit: upgrade
         for unit, upgrade in list_upgrades(facts).items()
-        if upgrade.failure and upgrade.staged == record.build and upgrade.attempt >= record.attempt
+        if upgrade.forbids(Work.ROLLOUT)
+        and upgrade.staged == record.build
+        and upgrade.attempt >= record.attempt
     }
 
 
@@ -83,12 +88,12 @@ def _has_failure(shown: dict[UnitName, Upgrade]) -> bool:
 
 
 def _rank(facts: Facts, unit: UnitName) -> tuple[bool, bool, int]:
-    """Members that take no part go first, because all others wait for them. The Raft leader is last."""
+    """Members that are not sound go first, because all others wait for them. The Raft leader is last."""
     view = facts.view
     member = view.find(unit, "") if view else None
     if view is None or member is None:
         return True, True, -number_of(unit)
-    return member.takes_part, member.member_id == view.leader_id, -number_of(unit)
+    return member.is_sound, member.member_id == view.leader_id, -number_of(unit)
 
 
 def make_upgrade(facts: Facts) -> UpgradeMember:
@@ -103,7 +108,7 @@ def make_upgrade(facts: Facts) -> UpgradeMember:
         and own is not None
         and not own.is_learner
     )
-    must_serve = is_checked and (can_serve or facts.engine.upgrade.is_on_trial)
+    must_serve = is_checked and (can_serve or trial.must_repeat(facts))
     return UpgradeMember(record.attempt, is_checked, must_serve)
 
 
@@ -163,6 +168,11 @@ def list_unit_conditions(facts: Facts) -> Iterator[Condition]:
     elif own.is_pending:
         text = f"{_name_change(own)} to {own.staged_version} pending"
         yield Code.CHANGE_PENDING.report(text)
+    yield from trial.list_postponed(facts.unit, own)
+    if reason := facts.engine.build.compiled_failure:
+        yield Code.COMPILED_DROPPED.report(
+            f"runs interpreted: the compiled engine failed ({reason})"
+        )
 
 
 def list_app_conditions(facts: Facts) -> Iterator[Condition]:
@@ -172,6 +182,8 @@ def list_app_conditions(facts: Facts) -> Iterator[Condition]:
         yield _describe_failure(unit, upgrade)
     if failures or not pending:
         return
+    for unit in pending:
+        yield from trial.list_postponed(unit, shown[unit])
     former = shown[pending[0]]
     done = sum(one.staged == former.staged and not one.is_pending for one in shown.values())
     progress = f"{former.staged_version} ({done} of {len(shown)} units done)"

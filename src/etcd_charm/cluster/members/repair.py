@@ -63,7 +63,7 @@ def find_damage(facts: Facts) -> Damage | None:
     """Return why this unit's member has to be replaced, if it does."""
     engine, view, own = facts.engine, facts.view, facts.member
     if engine.data is DataState.DAMAGED:
-        return engine.damage
+        return engine.storage.damage
     has_run = engine.manual.has_lost_files or (own is not None and own.name)
     if engine.data is DataState.NEW and has_run:
         return Damage(Cause.EMPTY)
@@ -81,7 +81,7 @@ def find_damage(facts: Facts) -> Damage | None:
 
 def _is_replaced(facts: Facts, view: ClusterView) -> bool:
     """Whether the data is that of a member which was replaced since, or was removed as dead."""
-    found, own = facts.engine.identity, facts.member
+    found, own = facts.engine.storage.identity, facts.member
     if facts.engine.data is not DataState.OURS or found is None:
         return False
     if any(one.member_id == found.member_id for one in view.members):
@@ -97,12 +97,16 @@ def decide_repair(facts: Facts) -> Plan | None:
     if view is None or not has_healthy_majority(facts, view):
         return _decide_without_majority(facts, damage)
     rejoining = Waiting(f"repairing: {damage}", WokenBy.TIMER, NEXT_STEP_S)
-    if own is None and facts.engine.data is DataState.OURS and (found := facts.engine.identity):
+    if (
+        own is None
+        and facts.engine.data is DataState.OURS
+        and (found := facts.engine.storage.identity)
+    ):
         return Plan(steps=(BeginRepair(MemberId(found.member_id), damage),), waiting=rejoining)
     if own is None:
         if facts.unit in facts.removed_as_dead and (obstacle := _check_room(facts, view, damage)):
             return Plan(blocked=obstacle)
-        step = SetDataAside(str(damage), is_repair=facts.engine.repairs.is_under_way)
+        step = SetDataAside(str(damage), is_repair=facts.engine.storage.repairs.is_under_way)
         return Plan(steps=(step,), waiting=rejoining)
     is_serving = facts.engine.data is DataState.OURS
     if not is_serving and (obstacle := _find_obstacle(facts, view, own, damage)):
@@ -123,7 +127,7 @@ def has_healthy_majority(facts: Facts, view: ClusterView) -> bool:
     """
     suspects = set(map(name_member, (facts.unit, *facts.internal_errors)))
     healthy = sum(
-        voter.takes_part
+        voter.is_sound
         and not voter.is_full
         and voter.name not in suspects
         and voter.member_id not in facts.diverged
@@ -167,7 +171,7 @@ def _is_only_copy(facts: Facts) -> bool:
 
 def can_salvage(facts: Facts) -> bool:
     """Whether this unit has the only copy of the data, and `raftkvctl salvage` may read most of it."""
-    damage = facts.engine.damage
+    damage = facts.engine.storage.damage
     is_damaged = damage is not None and damage.cause is Cause.DAMAGED
     return is_damaged and facts.settings.engine == "raftkv" and _is_only_copy(facts)
 
@@ -177,7 +181,7 @@ def _find_obstacle(
 ) -> Condition | None:
     earlier = sum(
         member_id != own.member_id and not has_passed(WINDOW_S, started_s, facts.now_s)
-        for member_id, started_s in facts.engine.repairs.started_s
+        for member_id, started_s in facts.engine.storage.repairs.started_s
     )
     if earlier >= REPAIRS_MAX:
         return Code.REPAIRED_TOO_OFTEN.report(
@@ -206,7 +210,7 @@ def _has_rejoined(facts: Facts) -> bool:
 
 def keep_turn(facts: Facts, plan: Plan) -> Plan:
     """Ask for the turn, or keep it, until the new member votes."""
-    is_rejoining = facts.engine.repairs.is_under_way and not _has_rejoined(facts)
+    is_rejoining = facts.engine.storage.repairs.is_under_way and not _has_rejoined(facts)
     is_needed = plan.restart_wanted == REPAIR or (is_rejoining and holds_turn(facts))
     if not is_needed or plan.blocked or _is_locked_out(facts):
         return plan
@@ -226,7 +230,11 @@ def _is_locked_out(facts: Facts) -> bool:
 
 def decide_finish(facts: Facts) -> FinishRepair | None:
     """Return the last step of a repair once it is due."""
-    return FinishRepair() if facts.engine.repairs.is_under_way and _has_rejoined(facts) else None
+    return (
+        FinishRepair()
+        if facts.engine.storage.repairs.is_under_way and _has_rejoined(facts)
+        else None
+    )
 
 
 def list_repairing(facts: Facts, plan: Plan) -> list[UnitName]:
@@ -239,7 +247,7 @@ def list_repairing(facts: Facts, plan: Plan) -> list[UnitName]:
 def list_notes(facts: Facts) -> Iterator[Condition]:
     """Report each repair for a day, because its cause may be a failing disk."""
     times = {peer.unit: peer.repaired_s for peer in facts.peers}
-    times[facts.unit] = facts.engine.repairs.last_s
+    times[facts.unit] = facts.engine.storage.repairs.last_s
     for unit, at_s in sorted(times.items()):
         if at_s and not has_passed(DAY_S, at_s, facts.now_s):
             yield Code.REPAIRED.report(f"repaired {unit} {format_age(facts.now_s - at_s)} ago")

@@ -8,6 +8,7 @@ from etcd_charm.cluster.facts import Facts, MemberView, name_member
 from etcd_charm.cluster.interfaces.access import UNKNOWN, is_about_to_follow
 from etcd_charm.cluster.members import guard, refresh
 from etcd_charm.cluster.members.turns import holds_turn
+from etcd_charm.cluster.operations.trial import decisions as trial
 from etcd_charm.cluster.steps import RestartMember, Step, Waiting, WokenBy
 from etcdwire.data_classes import frozen
 
@@ -45,6 +46,9 @@ def decide_restart(facts: Facts) -> RestartDecision:
         # It shows no wish meanwhile: a member without room needs a turn to move to other storage.
         reason = f"waiting for room on the disk of {', '.join(full)} before it restarts"
         return RestartDecision(waiting=Waiting(reason, WokenBy.PEER))
+    if stalled := _list_unsound(facts):
+        reason = f"waiting for the stalled disk of {', '.join(stalled)} before it restarts"
+        return RestartDecision(waiting=Waiting(reason, WokenBy.TIMER, UNHEALTHY_RETRY_S))
     if first := _list_urgent(facts):
         # No wish here either: the holder of a turn would wait for a member that waits for the turn.
         reason = f"waiting for {', '.join(first)} to restart first"
@@ -73,13 +77,15 @@ def may_upgrade(facts: Facts) -> bool:
     use, never because machines are still booting.
     """
     engine, record = facts.engine, refresh.find_refresh(facts)
-    if engine.upgrade.is_on_trial:
+    if trial.must_repeat(facts):
         return True
     if not engine.upgrade.is_pending or refresh.list_failures(facts) or refresh.is_paused(facts):
         return False
+    if trial.must_wait(facts) and not record.skips_checks:
+        return False
     if facts.view is not None and facts.view.has_quorum:
-        return record.unit == facts.unit or engine.is_crashing
-    return engine.is_crashing or record.skips_checks or guard.cannot_elect(facts)
+        return record.unit == facts.unit or engine.process.is_crashing
+    return engine.process.is_crashing or record.skips_checks or guard.cannot_elect(facts)
 
 
 def _list_full(facts: Facts) -> tuple[str, ...]:
@@ -87,6 +93,12 @@ def _list_full(facts: Facts) -> tuple[str, ...]:
     if facts.view is None or facts.member is None:
         return ()
     return facts.view.list_full_without(facts.member, is_leaving=False)
+
+
+def _list_unsound(facts: Facts) -> tuple[str, ...]:
+    if facts.view is None or facts.member is None:
+        return ()
+    return facts.view.list_unsound_without(facts.member)
 
 
 def _list_urgent(facts: Facts) -> list[str]:
@@ -103,7 +115,7 @@ def _is_spare(facts: Facts) -> bool:
     if facts.view is None or facts.member is None or facts.member.takes_part:
         return False
     voters = facts.view.voters
-    able = sum(voter.takes_part and not voter.is_full for voter in voters)
+    able = sum(voter.is_sound and not voter.is_full for voter in voters)
     return facts.view.has_quorum and able > len(voters) // 2
 
 

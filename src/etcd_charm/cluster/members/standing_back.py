@@ -40,7 +40,7 @@ def find_manual_work(facts: Facts) -> Condition | None:
 
 def find_split(facts: Facts) -> Condition | None:
     """Return that the units hold two clusters, as after a restore or a forced start on only some."""
-    view, found = facts.view, facts.engine.identity
+    view, found = facts.view, facts.engine.storage.identity
     if view is None or facts.engine.data in (DataState.FOREIGN, DataState.UNKNOWN):
         return None  # the token tells which cluster is the application's
     urls = {peer.unit: peer.client_url for peer in facts.peers} | {facts.unit: facts.serving_url}
@@ -63,7 +63,7 @@ def _list_outcast_majority(facts: Facts, view: ClusterView) -> set[UnitName]:
     engine = facts.engine
     if not view.has_quorum or facts.member is not None or engine.data is DataState.NEW:
         return set()
-    if engine.is_homeless or engine.stopped_for or not facts.shown.member_id:
+    if engine.storage.is_homeless or engine.rebuild.stopped_for or not facts.shown.member_id:
         return set()
     units = {
         facts.unit,
@@ -79,7 +79,9 @@ def find_undone(facts: Facts, step: Step) -> Notice | None:
     engine = facts.engine
     if isinstance(step, StartMember) and engine.manual.stop is not None:
         return Notice.STOP
-    if step == SetDataAside(REMOVED) and not (engine.is_homeless or engine.stopped_for):
+    if step == SetDataAside(REMOVED) and not (
+        engine.storage.is_homeless or engine.rebuild.stopped_for
+    ):
         return Notice.REMOVAL
     if isinstance(step, RemoveMember) and facts.view is not None:
         unstarted = (one for one in facts.view.members if not one.name and one != facts.member)

@@ -58,14 +58,14 @@ def hold_misfit(facts: Facts, plan: Plan) -> Plan:
     A member that has run may be older than all others: the cluster's version waits for it.
     """
     view, engine = facts.view, facts.engine
-    if view is None or not (view.version and engine.etcd_version) or is_alone(facts):
+    if view is None or not (view.version and engine.build.etcd_version) or is_alone(facts):
         return plan
     if plan.steps and not {StartJoiner(), StartMember()}.intersection(plan.steps):
         return plan
-    is_first = engine.is_homeless or StartJoiner() in plan.steps
-    if not is_first and parse_version(engine.etcd_version) < parse_version(view.version):
+    is_first = engine.storage.is_homeless or StartJoiner() in plan.steps
+    if not is_first and parse_version(engine.build.etcd_version) < parse_version(view.version):
         return plan
-    misfit = find_misfit(view.version, engine.etcd_version, facts.unit.partition("/")[0])
+    misfit = find_misfit(view.version, engine.build.etcd_version, facts.unit.partition("/")[0])
     if not misfit:
         return plan
     return replace(plan, steps=(), waiting=None, blocked=Code.ENGINE_MISMATCH.report(misfit))

@@ -9,6 +9,7 @@ import ops
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import ClusterView, Facts, MemberView, name_member
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.reconciler import Reconciler
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
@@ -49,7 +50,8 @@ class ActionContext:
             replace(peer, internal_error=errors.get(name_member(peer.unit), ""))
             for peer in facts.peers
         )
-        engine = replace(facts.engine, internal_error=errors.get(name_member(facts.unit), ""))
+        own = errors.get(name_member(facts.unit), "")
+        engine = replace(facts.engine, process=replace(facts.engine.process, internal_error=own))
         return juju, replace(facts, peers=peers, engine=engine)
 
     def reconcile(self, *, is_pausing: bool = False) -> str:
@@ -109,6 +111,17 @@ def demand_view(facts: Facts) -> ClusterView:
     if not facts.view.has_quorum:
         raise ActionRefused("the cluster has no quorum: see the action health")
     return facts.view
+
+
+def demand_allowed(facts: Facts, work: Work) -> None:
+    """Refuse work that an operation under way forbids.
+
+    Raises:
+        Retry: names the operation.
+    """
+    if facts.operation is not None and facts.forbids(work):
+        name = facts.operation.name
+        raise Retry(f"a {name} is under way: run this again when the cluster is healthy")
 
 
 def demand_filled(facts: Facts) -> None:

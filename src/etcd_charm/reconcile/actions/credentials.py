@@ -20,10 +20,12 @@ from etcd_charm.cluster.interfaces.rotation import (
     describe_progress,
     estimate_duration,
 )
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.reconcile.actions.context import (
     HOME,
     ActionContext,
     ActionRefused,
+    demand_allowed,
     demand_filled,
     demand_view,
     limit_lines,
@@ -125,9 +127,7 @@ def _issue(context: ActionContext, event: ops.ActionEvent) -> dict[str, bytes]:
     # Nobody reads a leaver's databag, so nobody could revoke what it issues.
     if juju.is_dying and not juju.is_leader:
         raise ActionRefused("this unit is leaving: run this on another one")
-    if facts.record.restore is not None or facts.record.rebuild is not None:
-        work = "restore" if facts.record.restore is not None else "rebuild"
-        raise ActionRefused(f"a {work} is under way: run this again when the cluster is healthy")
+    demand_allowed(facts, Work.CLIENT_WRITE)
     if wanted is None or facts.view is None:
         raise ActionRefused("no member answers: run this again when the cluster is healthy")
     demand_filled(facts)
@@ -271,7 +271,7 @@ def list_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
     ]
     lines += [f"{e.cn} {e.serial} revoked" for e in juju.revoked]
     left = [(end_s - facts.now_s) // DAY_S for end_s in facts.clients.user_ends_s.values()]
-    own = facts.engine.expires_in_days
+    own = facts.engine.certificates.expires_in_days
     days = min(left if own is None else [*left, own], default=None)
     event.set_results({"output": limit_lines(lines), "expires-in-days": str(days)})
 

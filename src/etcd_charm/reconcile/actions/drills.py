@@ -12,10 +12,12 @@ from etcd_charm.cluster.backups.drills import is_drill_due, plan_first_drill, re
 from etcd_charm.cluster.backups.records import DrillOutcome, DrillResult
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.reconcile.actions.archives import Past
 from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
+    demand_allowed,
     demand_filled,
     demand_view,
     list_urls,
@@ -48,8 +50,7 @@ def run_drill(context: ActionContext, event: ops.ActionEvent) -> None:
     context.lead(juju)
     if find_relation(context.charm.model) is None:
         raise ActionRefused("a drill restores from a bucket: relate s3-parameters first")
-    if facts.record.restore is not None or facts.record.rebuild is not None:
-        raise ActionRefused("a restore or a rebuild is under way")
+    demand_allowed(facts, Work.BACKUP_JOB)
     demand_filled(facts)
     outcome = _run(context, juju, facts, event.log)
     if outcome.needs_snapshot and (record := read_drill(context.charm)):

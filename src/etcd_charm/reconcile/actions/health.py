@@ -26,6 +26,7 @@ def check_health(context: ActionContext, event: ops.ActionEvent) -> None:
         word = "without room to write" if member.is_full else "healthy"
         word = "answering with internal errors" if member.name in failing else word
         word = word if member.takes_part else status.CUT_OFF
+        word = "stalled in a log sync" if member.is_unsound else word
         word = word if member.is_reachable else "unreachable"
         role = " (learner)" if member.is_learner else ""
         urls = ",".join(member.client_urls) or "no client address yet"

@@ -6,25 +6,21 @@ from dataclasses import dataclass
 
 import ops
 
-from etcd_charm.cluster.facts import (
-    Claim,
-    DataState,
-    Facts,
-    MemberView,
-    Rebuild,
-    name_member,
-    number_of,
-)
+from etcd_charm.cluster.facts import Claim, DataState, Facts, MemberView, name_member, number_of
 from etcd_charm.cluster.interfaces.access import UNKNOWN
+from etcd_charm.cluster.isolation import find_isolation
 from etcd_charm.cluster.members.membership import keeps_quorum_without
-from etcd_charm.cluster.members.rebuild import find_obstacle
 from etcd_charm.cluster.members.refresh import list_upgrades
 from etcd_charm.cluster.members.rollout import are_others_healthy, describe_next_stop
+from etcd_charm.cluster.operations.rebuild.decisions import find_obstacle, is_final
+from etcd_charm.cluster.operations.rebuild.state import Rebuild
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.status import CUT_OFF, FENCED, describe_bad_disk
 from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
+    demand_allowed,
     demand_view,
     find_member,
     list_urls,
@@ -39,7 +35,7 @@ from etcd_charm.reconcile.actions.params import (
 from etcd_charm.reconcile.goal_state import MAINTENANCE
 from etcd_charm.reconcile.observer import make_token
 from etcd_charm.reconcile.outcome import describe_full_disk
-from etcd_charm.reconcile.relations import bags
+from etcd_charm.reconcile.relations import bags, operations
 
 QUORUM_TRIES = 3
 """A member that is slow to answer once does not undo a pause."""
@@ -98,6 +94,7 @@ def _describe(member: MemberView, leader_id: int, facts: Facts) -> dict[str, str
     state = "disk-full" if member.is_full else "healthy"
     state = "failing" if member.name in map(name_member, facts.internal_errors) else state
     state = state if member.takes_part else "cut-off"
+    state = "disk-stalled" if member.is_unsound else state
     return {
         "id": f"{member.member_id:x}",
         "name": member.name,
@@ -120,7 +117,9 @@ def remove_member(context: ActionContext, event: ops.ActionEvent) -> None:
             f"juju remove-unit {staying[member.name]}"
         )
     if not member.is_learner and not keeps_quorum_without(view, member):
-        raise ActionRefused(f"without {name_of(member)} the members that answer are no majority")
+        raise ActionRefused(
+            f"without {name_of(member)} the members that answer are no majority: see the action health"
+        )
     if member.is_reachable and (full := facts.list_full_after_leaving(member)):
         raise ActionRefused(
             f"without {name_of(member)} writes would fail: the disk of {', '.join(full)} is full"
@@ -151,6 +150,8 @@ def transfer_leadership(context: ActionContext, event: ops.ActionEvent) -> None:
         )
     if not transferee.takes_part:
         raise ActionRefused(f"{name_of(transferee)} cannot lead: it is {CUT_OFF}")
+    if transferee.is_unsound:
+        raise ActionRefused(f"{name_of(transferee)} cannot lead: its disk stalls")
     if transferee.is_full:
         raise ActionRefused(f"{name_of(transferee)} cannot lead: it has no room to write")
     context.workload.api.transfer_leadership(present.client_urls[0], transferee.member_id)
@@ -227,6 +228,8 @@ def _demand_spare(facts: Facts) -> None:
         raise ActionRefused("the other members are not all healthy: force=true pauses anyway")
     if full := ", ".join(unit for unit in facts.bad_disks if unit != facts.unit):
         raise ActionRefused(f"there is no room to write on {full}: force=true pauses anyway")
+    if stalled := ", ".join(voter.name for voter in facts.other_voters if voter.is_unsound):
+        raise ActionRefused(f"the disk of {stalled} stalls: force=true pauses anyway")
     voters = len(facts.view.voters) if facts.view else 0
     if voters - 1 <= voters // 2:
         raise ActionRefused(
@@ -244,7 +247,7 @@ def _stop_for_pause(context: ActionContext, event: ops.ActionEvent, facts: Facts
     own = facts.member
     if facts.view is not None and own is not None and facts.view.leader_id == own.member_id:
         transferee = facts.view.find_transferee()
-        if transferee is not None and not transferee.is_full:
+        if transferee is not None and transferee.is_sound and not transferee.is_full:
             context.workload.api.transfer_leadership(facts.serving_url, transferee.member_id)
     problem = context.reconcile(is_pausing=True)
     if not problem and not facts.engine.manual.stop:
@@ -302,16 +305,19 @@ def rebuild_cluster(context: ActionContext, event: ops.ActionEvent) -> None:
     bag = context.lead(juju)
     params = event.load_params(ConfirmParams)
     if params.cancel:
+        if facts.record.rebuild is None and facts.record.rebuild_failure is not None:
+            bags.write(bag, operations.encode_rebuild(None))
+            event.set_results({"output": "the status no longer names the last rebuild"})
+            return
         if facts.record.rebuild is None:
             raise ActionRefused("there is no rebuild under way")
-        if facts.record.rebuild.unit:
+        if is_final(facts.record.rebuild):
             raise ActionRefused(f"{facts.record.rebuild.unit} continues alone already")
-        bag[bags.REBUILD] = ""
+        bags.write(bag, operations.encode_rebuild(None))
         context.reconciler.wake("the rebuild was cancelled")
         event.set_results({"output": "the members start again"})
         return
-    if facts.record.restore is not None or facts.record.rebuild is not None:
-        raise ActionRefused("a restore or a rebuild is under way")
+    demand_allowed(facts, Work.OPERATION)
     if facts.view is not None and facts.view.has_quorum:
         raise ActionRefused("the cluster has its quorum: nothing is to be rebuilt")
     if facts.engine.is_paused or facts.engine.data in UNUSABLE:
@@ -324,17 +330,20 @@ def rebuild_cluster(context: ActionContext, event: ops.ActionEvent) -> None:
     if not facts.record.cluster_id or params.confirm != facts.record.cluster_id:
         known = facts.record.cluster_id or "<the id of a cluster that exists>"
         parameter = say_parameter("confirm", known)
+        isolation = find_isolation(facts)  # no refusal: the others may have died since
         raise ActionRefused(
-            f"members that do not answer are given up for good: confirm that with {parameter}"
+            (f"{isolation}. Otherwise " if isolation else "")
+            + f"members that do not answer are given up for good: confirm that with {parameter}"
         )
-    order = Rebuild(secrets.token_hex(4), units=facts.units_known)
-    bag[bags.REBUILD] = bags.encode_rebuild(order)
+    order = Rebuild(secrets.token_hex(4), units=facts.units_known, ordered_s=facts.now_s)
+    bags.write(bag, operations.encode_rebuild(order))
     context.carry_out()
     event.set_results(
         {
             "rebuild": {"id": order.rebuild_id, "state": "started"},
             "message": "all units stop and compare their logs; a unit that does not answer "
-            "is waited for until it does, or is removed by force: see juju status",
+            "is waited for until it does, or is removed by force; a unit that has a quorum calls "
+            "the rebuild off: see juju status",
         }
     )
 

@@ -10,15 +10,15 @@ from pathlib import Path
 import ops
 
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import (
-    Access,
-    DataState,
-    Facts,
-    Restore,
-    RestoreState,
-)
+from etcd_charm.cluster.facts import Access, DataState, Facts
 from etcd_charm.cluster.interfaces.access import list_role_changes
-from etcd_charm.cluster.members.restore import SWAPPED, cancel, find_seen_revision, read_state
+from etcd_charm.cluster.operations.restore.decisions import (
+    cancel,
+    find_seen_revision,
+    refuse_cancel,
+)
+from etcd_charm.cluster.operations.restore.state import Restore
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.steps import GiveUpRestore
 from etcd_charm.reconcile.actions.archives import Past
@@ -27,13 +27,14 @@ from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
     add_warnings,
+    demand_allowed,
     limit_lines,
 )
 from etcd_charm.reconcile.actions.params import PointParams, path_field, text_field
 from etcd_charm.reconcile.actions.salvaging import open_salvaged
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.observer import make_token
-from etcd_charm.reconcile.relations import bags
+from etcd_charm.reconcile.relations import bags, operations
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.backups.snapshots import hash_stream
@@ -94,13 +95,12 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     if params.cancel:
         _cancel_restore(context, event, facts, bag)
         return
-    if facts.record.rebuild is not None:
-        raise ActionRefused("a rebuild is under way")
     if facts.record.restore is not None:
         raise ActionRefused(
             f"{facts.record.restore.unit} restores already: cancel=true gives it up"
         )
-    if facts.engine.is_swap_unrecorded:  # only its record tells that the data is ours
+    demand_allowed(facts, Work.OPERATION)
+    if facts.engine.restore.is_unrecorded:  # only its record tells that the data is ours
         raise ActionRefused("a restore was cut short and is being ended: try again shortly")
     wanted = juju.describe_wanted()
     if wanted is None or juju.record.claim is None:
@@ -122,7 +122,8 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     changes = _describe_role_changes(context, facts, report)
     event.log(f"the snapshot is good: revision {report.revision}; stopping the members")
     order = replace(order, ordered_s=int(time.time()))
-    bags.write(bag, {bags.RESTORE: bags.encode_restore(order), bags.RESTORE_FAILURE: ""})
+    bags.write(bag, operations.encode_restore(order))
+    bags.write_created_users(bag, order.token, _list_restored_users(facts, report))
     # Now, because the restored member may be lost before a hook has asked it.
     bags.write(bag, {bags.REVISION: str(max(report.revision, find_seen_revision(facts)))})
     obstacle = context.reconcile()
@@ -130,8 +131,8 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
         # What cannot begin now must not begin hours later.
         reconciler = context.reconciler
         reconciler.publisher.withdraw_restore(reconciler.observer.read_juju(), obstacle)
-        if not bag.get(bags.RESTORE):
-            bags.write(bag, {bags.RESTORE_FAILURE: ""})
+        if not bag.get(operations.RESTORE):
+            bags.write(bag, operations.encode_restore(None))
             raise ActionRefused(f"nothing was restored: {obstacle}")
     _say_restored(context, event, juju, order, report.revision)
     v2_left = V2_LEFT.format(report.v2_left) if report.v2_left else ""
@@ -139,6 +140,14 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     copy = COPY_WARNING if report.is_copy else ""
     writes = TAKES_WRITES if took_no_writes else ""
     add_warnings(event, warning, unlisted, copy, v2_left, writes, changes)
+
+
+def _list_restored_users(facts: Facts, report: RestoreReport) -> set[str]:
+    """Return the users of issued certificates that the restored data has from its first moment on."""
+    issued = {user.name for user in facts.clients.users if user.keeps_roles}
+    if report.roles is None:
+        return issued if facts.settings.has_auth else set()
+    return issued.intersection(report.roles)
 
 
 def _describe_role_changes(context: ActionContext, facts: Facts, report: RestoreReport) -> str:
@@ -159,6 +168,9 @@ def _read_restore_options(
 ) -> RestoreOptions:
     if not source.is_file():
         raise ActionRefused(f"there is no file {source}")
+    users = tuple(
+        replace(user, was_created=False) for user in facts.clients.users
+    )  # in other data
     return RestoreOptions(
         restore_id=order.restore_id,
         token=order.token,
@@ -167,7 +179,7 @@ def _read_restore_options(
         keeps_backup=not params.skip_backup,
         allows_rollback=params.allow_revision_rollback,
         seen_revision=max(find_seen_revision(facts), stored_revision),
-        access=Access(facts.settings.has_auth, facts.clients.users, facts.clients.users_gone),
+        access=Access(facts.settings.has_auth, users, facts.clients.users_gone),
     )
 
 
@@ -175,9 +187,9 @@ def _say_restored(
     context: ActionContext, event: ops.ActionEvent, juju: JujuFacts, order: Restore, revision: int
 ) -> None:
     done = context.workload.snapshots.read_restore()
-    if done.state is RestoreState.FAILED:
-        raise ActionRefused(f"{done.problem}; the former data is back")
-    is_done = done.state is RestoreState.RESTORED
+    if done.progress.has_failed:
+        raise ActionRefused(f"{done.progress.problem}; the former data is back")
+    is_done = done.progress.has_succeeded
     results: dict[str, object] = {
         "restore": {
             "id": order.restore_id,
@@ -200,18 +212,15 @@ def _cancel_restore(
 ) -> None:
     order = facts.record.restore
     if order is None and facts.record.restore_failure:
-        bags.write(bag, {bags.RESTORE_FAILURE: ""})
+        bags.write(bag, operations.encode_restore(None))
         event.set_results({"output": "the status names the failed restore no more"})
         return
     if order is None:
         raise ActionRefused("there is no restore under way")
-    state = read_state(facts, order)
-    if state == RestoreState.RESTORED.value:
-        raise ActionRefused("the restored data serves already: restore another snapshot instead")
-    if state == SWAPPED:
-        raise ActionRefused(f"{order.unit} is starting on the restored data: see juju status")
+    if refusal := refuse_cancel(facts, order):
+        raise ActionRefused(refusal)
     rest = cancel(facts, order)
-    bag[bags.RESTORE] = bags.encode_restore(rest) if rest else ""
+    bags.write(bag, operations.encode_restore(rest))
     if order.unit == facts.unit:
         with suppress(OSError):  # a full disk keeps what was prepared, until the next restore
             step = GiveUpRestore(order.restore_id, "it was cancelled")

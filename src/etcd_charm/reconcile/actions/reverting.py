@@ -9,10 +9,12 @@ from typing import Final
 
 import ops
 
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.reconcile.actions.archives import PROGRESS_S, Past
 from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
+    demand_allowed,
     demand_filled,
     demand_view,
     limit_lines,
@@ -54,8 +56,7 @@ def revert_prefix(context: ActionContext, event: ops.ActionEvent) -> None:
     if not params.prefix or bool(point.second) == bool(point.revision):
         raise ActionRefused("give prefix=, and either time= or revision=")
     juju, facts = context.observe()
-    if facts.record.restore is not None or facts.record.rebuild is not None:
-        raise ActionRefused("a restore or a rebuild is under way")
+    demand_allowed(facts, Work.CLIENT_WRITE)
     demand_filled(facts)
     try:
         with (

@@ -18,11 +18,13 @@ from etcd_charm.cluster.facts import (
     Facts,
 )
 from etcd_charm.cluster.interfaces.buckets import choose_second
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.reconcile.actions.archives import Past
 from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
     add_warnings,
+    demand_allowed,
     demand_filled,
     format_size,
     hash_at,
@@ -118,7 +120,7 @@ def _update_archiver(context: ActionContext, juju: JujuFacts, facts: Facts) -> N
         facts.is_leader
         and juju.has_settings
         and not facts.is_dying
-        and facts.record.restore is None
+        and not facts.forbids(Work.ARCHIVER_CHANGE)
     ):
         with suppress(OSError, ProgramFailed):  # the snapshot is wanted all the more
             keep_archiver(context.charm, context.workload.archive, facts)
@@ -129,8 +131,7 @@ def _save(
 ) -> tuple[SnapshotFile, str]:
     """Write a snapshot; return where in the cluster's history it is, too."""
     workload = context.workload
-    # During a rebuild no branch is recorded for what the survivor has.
-    cluster_id = facts.view.cluster_id if facts.view and facts.record.rebuild is None else 0
+    cluster_id = facts.view.cluster_id if facts.view and not facts.forbids(Work.HISTORY) else 0
     stored, saved = _find_unwatched_end(context, facts, cluster_id)
     first = workload.api.read_revision([url])
     written = workload.snapshots.save_snapshot(url, target, second)
@@ -202,8 +203,7 @@ def take_scheduled(context: ActionContext, job: Job) -> None:
         facts = context.reconciler.hook.observe_backups(facts)
         if not is_trigger_due(facts):  # another snapshot came first
             return
-    if facts.record.restore is not None or facts.record.rebuild is not None:
-        raise Retry("a restore or a rebuild is under way")
+    demand_allowed(facts, Work.BACKUP_JOB)
     if facts.engine.is_running and not choose_source(facts):
         raise Retry("this member has no quorum")
     demand_filled(facts)

@@ -26,6 +26,7 @@ from etcd_charm.cluster.interfaces.buckets import (
     name_folder,
 )
 from etcd_charm.cluster.interfaces.consumers import list_client_urls
+from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.settings import Settings, describe_unreadable
 from etcd_charm.cluster.steps import Waiting, WokenBy
 from etcd_charm.reconcile.relations import bags
@@ -210,7 +211,7 @@ def keep_archiver(charm: ops.CharmBase, archive: Archive, facts: Facts) -> None:
     recorded yet.
     """
     unit = charm.unit.name
-    if not facts.is_leader or facts.record.rebuild is not None:
+    if not facts.is_leader or facts.forbids(Work.HISTORY):
         archive.end_archiver(unit, brings_rest=True)
         return
     try:

@@ -1,7 +1,7 @@
 """Databags of the peer relation: their keys, written and read.
 
 Old names are kept where layer-etcd had them (`db-ingress-address`). Nothing secret is written
-here: secrets are named by their identifiers.
+here: secrets are named by their identifiers. `operations` has the keys of restores, rebuilds and trials.
 """
 
 import json
@@ -9,7 +9,7 @@ import logging
 from collections.abc import Iterable, Mapping, MutableMapping
 from dataclasses import asdict
 from dataclasses import fields as list_fields
-from typing import Any, Final
+from typing import Final
 
 from etcd_charm.cluster.backups.records import SnapshotRecord
 from etcd_charm.cluster.clients import ClientGrant
@@ -21,17 +21,15 @@ from etcd_charm.cluster.facts import (
     MemberId,
     OwnRecord,
     PeerUnit,
-    Rebuild,
     Refresh,
-    Restore,
     Rotated,
     Rotation,
     Turn,
     UnitName,
-    Upgrade,
 )
 from etcd_charm.cluster.notices import ClusterIdChange
 from etcd_charm.cluster.settings import Option
+from etcd_charm.reconcile.relations import operations
 from etcdwire.data_classes import frozen
 
 logger = logging.getLogger(__name__)
@@ -46,14 +44,8 @@ AUTHORITIES: Final = "authorities"
 CONSUMERS: Final = "consumers"
 FOLDER: Final = "folder"
 """What tells the application's folder in a bucket from those of others with its name."""
-RESTORE: Final = "restore"
-RESTORE_FAILURE: Final = "restore-failure"
-"""Why the last restore did not happen, until an operator asks for another."""
 REVISION: Final = "revision"
 """Roughly the highest revision that clients may have seen: a restore continues above it."""
-REBUILD: Final = "rebuild"
-REBUILT: Final = "rebuilt"
-"""The last rebuild whose survivor was started alone."""
 BRANCH: Final = "branch"
 """Of the cluster's history, since the last rebuild; see `kvbackup.repository.histories`."""
 ROTATION: Final = "rotation"
@@ -64,6 +56,8 @@ ACCESS_REPAIR: Final = "access-repair"
 """When the charm last restored its users and roles, and what had changed: JSON."""
 LAST_ROLES: Final = "last-roles"
 """The roles that the user of each issued certificate was last seen with: JSON."""
+CREATED_USERS: Final = "created-users"
+"""A cluster token, and the users of issued certificates that its data has had: JSON."""
 AUTH_HISTORY: Final = "auth-history"
 """An `AuthHistory` as JSON."""
 DEAD_UNITS: Final = "dead-units"
@@ -113,10 +107,8 @@ ROTATED: Final = "rotated"
 BEFORE_SERVER_ROTATION: Final = "before-server-rotation"
 """Serial numbers of the client certificates that were handed out with the previous server CA."""
 ROTATION_STEP: Final = "rotation-step"
-REBUILD_STEP: Final = "rebuild-step"
 REBUILD_REVISION: Final = "rebuild-revision"
 """A rebuild, and the revision that this unit's member had applied when it was stopped for it."""
-RESTORE_STEP: Final = "restore-step"
 BAD_DISK: Final = "bad-disk"
 """`yes` while the disk of this unit's data takes no more."""
 LOW_DISK: Final = "low-disk"
@@ -125,13 +117,13 @@ NO_ROOM_FOR_COPY: Final = "no-room-for-copy"
 """`yes` while that disk has too little room to defragment an etcd."""
 CUT_OFF: Final = "cut-off"
 """`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
+UNSOUND: Final = "unsound"
+"""The same while its log sync stalls."""
 NOT_STARTED: Final = "not-started"
 """`yes` while this unit's member takes long to start, or `CRASHING`."""
 CRASHING: Final = "crashing"
 INTERNAL_ERROR: Final = "internal-error"
 """The request that this unit's member answers with an internal error."""
-ENGINE: Final = "engine"
-"""This unit's builds of the engine: an `Upgrade` as JSON."""
 UNLISTED_DATA: Final = "unlisted-data"
 """`yes` while this unit has data that came with its storage, and has not seen its member yet."""
 REPAIRED: Final = "repaired"
@@ -142,6 +134,11 @@ DIVERGED: Final = "diverged"
 """IDs of the members that differed from a majority when this unit last ran `check-consistency`."""
 PAUSED: Final = "paused"
 """`yes` or `no`."""
+QUORUM_ASKED: Final = "quorum-asked"
+QUORUM_ANSWERS: Final = "quorum-answers"
+"""See `cluster.isolation`: a Unix time, and those of other units as JSON."""
+STOPPED_BY_HAND: Final = "stopped-by-hand"
+"""When a person stopped this unit's member, as Unix time."""
 REACHED: Final = "reached"
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
@@ -161,33 +158,6 @@ def encode_claim(claim: Claim) -> str:
     return json.dumps(fields)
 
 
-def decode_restore(bag: Mapping[str, str]) -> Restore | None:
-    """Return the restore under way in an application databag."""
-    fields = decode_object(bag, RESTORE)
-    if not fields:
-        return None
-    return Restore(
-        restore_id=fields["id"],
-        unit=UnitName(fields["unit"]),
-        token=fields["token"],
-        gathers=bool(fields.get("gathers")),
-        ordered_s=int(fields.get("ordered") or "0"),
-        is_cancelled=bool(fields.get("cancelled")),
-    )
-
-
-def encode_restore(restore: Restore) -> str:
-    """Return a restore as the databag holds it."""
-    fields = {"id": restore.restore_id, "unit": restore.unit, "token": restore.token}
-    if restore.gathers:
-        fields["gathers"] = "true"
-    if restore.ordered_s:
-        fields["ordered"] = str(restore.ordered_s)
-    if restore.is_cancelled:
-        fields["cancelled"] = "true"
-    return json.dumps(fields)
-
-
 def decode_turn(bag: Mapping[str, str]) -> Turn | None:
     """Return the granted turn in an application databag."""
     fields = decode_object(bag, TURN)
@@ -199,36 +169,16 @@ def encode_turn(turn: Turn) -> str:
     return json.dumps({"unit": turn.unit, "number": str(turn.number)})
 
 
-def _decode_fields(kind: type[Refresh | Upgrade], text: str) -> dict[str, Any]:
-    """Return the fields that this charm knows: a later one may show more during a refresh."""
-    known = {field.name for field in list_fields(kind)}
-    return {name: value for name, value in json.loads(text or "{}").items() if name in known}
-
-
 def decode_refresh(bag: Mapping[str, str]) -> Refresh | None:
-    """Return the rollout of an engine in an application databag."""
-    return Refresh(**_decode_fields(Refresh, bag[REFRESH])) if bag.get(REFRESH) else None
+    """Return the rollout of an engine. A later charm may publish more fields."""
+    known = {field.name for field in list_fields(Refresh)}
+    found = json.loads(bag.get(REFRESH) or "{}")
+    return Refresh(**{name: found[name] for name in found.keys() & known}) if found else None
 
 
-def encode_refresh(state: Refresh | Upgrade) -> str:
-    """Return a rollout, or one unit's part in it, as a databag holds it."""
-    return json.dumps(asdict(state))
-
-
-def decode_rebuild(bag: Mapping[str, str], key: str = REBUILD) -> Rebuild | None:
-    """Return the rebuild under way in an application databag, or the one under another key."""
-    fields = decode_object(bag, key)
-    if not fields:
-        return None
-    units = frozenset(UnitName(unit) for unit in fields.get("units", "").split())
-    return Rebuild(fields["id"], UnitName(fields["unit"]), units, int(fields.get("term", "0")))
-
-
-def encode_rebuild(rebuild: Rebuild) -> str:
-    """Return a rebuild as the databag holds it."""
-    units = " ".join(sorted(rebuild.units))
-    fields = {"id": rebuild.rebuild_id, "unit": rebuild.unit, "units": units}
-    return json.dumps({**fields, "term": str(rebuild.term)})
+def encode_refresh(refresh: Refresh) -> str:
+    """Return a rollout as the databag holds it."""
+    return json.dumps(asdict(refresh))
 
 
 def decode_rotation(bag: Mapping[str, str]) -> Rotation | None:
@@ -361,6 +311,12 @@ def write(bag: MutableMapping[str, str], content: Mapping[str, str]) -> None:
             bag[key] = value
 
 
+def write_created_users(bag: MutableMapping[str, str], token: str, names: Iterable[str]) -> None:
+    """Record which users of issued certificates the data with this token has had."""
+    users = tuple(sorted(names))
+    write(bag, {CREATED_USERS: encode_lists({token: users} if users else {})})
+
+
 def write_cluster_id(bag: MutableMapping[str, str], cluster_id: str, now_s: int) -> None:
     """Record the cluster's ID, or "" while the next one is not known. Every change is reported."""
     former = bag.get(CLUSTER_ID, "")
@@ -397,16 +353,21 @@ def encode_options(options: Mapping[str, Option]) -> str:
 
 def decode_record(bag: Mapping[str, str]) -> AppRecord:
     """Return what the application's databag records."""
+    claim = decode_claim(bag)
     return AppRecord(
-        claim=decode_claim(bag),
+        claim=claim,
+        created_users=frozenset(
+            decode_lists(bag, CREATED_USERS).get(claim.token if claim else "", ())
+        ),
         cluster_id=bag.get(CLUSTER_ID, ""),
         cluster_id_change=decode_id_change(bag),
         leader=bag.get(LEADER, ""),
-        restore=decode_restore(bag),
-        restore_failure=bag.get(RESTORE_FAILURE, ""),
+        restore=operations.decode_restore(bag),
+        restore_failure=bag.get(operations.RESTORE_FAILURE, ""),
         revision=int(bag.get(REVISION) or "0"),
-        rebuild=decode_rebuild(bag),
-        rebuilt=decode_rebuild(bag, REBUILT),
+        rebuild=operations.decode_rebuild(bag),
+        rebuild_failure=operations.decode_rebuild_failure(bag),
+        rebuilt=operations.decode_rebuild(bag, operations.REBUILT),
         rotation=decode_rotation(bag),
         rotated=decode_rotated(bag),
         snapshot=decode_snapshot(bag),
@@ -427,10 +388,12 @@ def decode_own(bag: Mapping[str, str]) -> OwnRecord:
         member_id=MemberId(int(bag.get(MEMBER_ID) or "0", 16)),
         serving_url=bag.get(CLIENT_URL, ""),
         is_paused=bag.get(PAUSED) == "yes",
-        restore_step=bag.get(RESTORE_STEP, ""),
+        restore_step=operations.decode_restore_step(bag),
         rotation_step=bag.get(ROTATION_STEP, ""),
         client_trust=frozenset(bag.get(CLIENT_TRUST, "").split()),
         turn_done=int(bag.get(TURN_DONE) or "0"),
+        quorum_asked_s=int(bag.get(QUORUM_ASKED) or "0"),
+        stopped_by_hand_s=int(bag.get(STOPPED_BY_HAND) or "0"),
     )
 
 
@@ -444,14 +407,17 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         member_id=MemberId(int(member, 16)) if member else NO_MEMBER,
         restart_wanted=bag.get(RESTART, ""),
         turn_done=int(bag.get(TURN_DONE) or "0"),
+        quorum_asked_s=int(bag.get(QUORUM_ASKED) or "0"),
+        stopped_by_hand_s=int(bag.get(STOPPED_BY_HAND) or "0"),
         server_authorities=bag.get(SERVER_AUTHORITIES, ""),
         server_trust=frozenset(bag.get(SERVER_TRUST, "").split()),
         applications_address=bag.get(APPLICATIONS, ""),
         public_address=bag.get(PUBLIC, ""),
         client_trust=frozenset(bag.get(CLIENT_TRUST, "").split()),
-        rebuild_step=bag.get(REBUILD_STEP, ""),
+        rebuild_step=operations.decode_rebuild_step(bag),
+        restore_problem=bag.get(operations.RESTORE_PROBLEM, ""),
         rotation_step=bag.get(ROTATION_STEP, ""),
-        restore_step=bag.get(RESTORE_STEP, ""),
+        restore_step=operations.decode_restore_step(bag),
         has_bad_disk=bool(bag.get(BAD_DISK)),
         is_paused=bag[PAUSED] == "yes" if PAUSED in bag else None,
         repaired_s=int(bag.get(REPAIRED) or "0"),
@@ -461,9 +427,10 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         has_not_started=bool(bag.get(NOT_STARTED)),
         is_crashing=bag.get(NOT_STARTED) == CRASHING,
         internal_error=bag.get(INTERNAL_ERROR, ""),
-        upgrade=Upgrade(**_decode_fields(Upgrade, bag.get(ENGINE, ""))),
+        upgrade=operations.decode_upgrade(bag),
         has_unlisted_data=bool(bag.get(UNLISTED_DATA)),
         reached=frozenset(bag.get(REACHED, "").split()),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         zone=bag.get(ZONE, ""),
+        quorum_answers=json.loads(bag.get(QUORUM_ANSWERS) or "{}"),
     )

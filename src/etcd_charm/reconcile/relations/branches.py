@@ -4,7 +4,7 @@ import time
 
 import ops
 
-from etcd_charm.cluster.facts import Rebuild
+from etcd_charm.cluster.operations.rebuild.state import Rebuild
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from kvbackup.repository.catalogue import UNKNOWN, Present

@@ -9,22 +9,16 @@ from collections.abc import Iterable
 import ops
 
 from charms.etcd.v0.etcd_relations import DbMessage, ProxyMessage
-from etcd_charm.cluster.clients import ClientFacts
+from etcd_charm.cluster import isolation
 from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.etcd_space import lacks_room_for_copy
-from etcd_charm.cluster.facts import (
-    DataState,
-    Facts,
-    MemberId,
-    Rebuild,
-    Refresh,
-    RestoreState,
-    Rotation,
-)
+from etcd_charm.cluster.facts import DataState, Facts, MemberId, Refresh, Rotation
 from etcd_charm.cluster.interfaces import consumers, rotation, tls
 from etcd_charm.cluster.interfaces.access import is_on, is_user, list_role_changes
-from etcd_charm.cluster.members import rebuild, refresh, restore, standing_back
+from etcd_charm.cluster.members import dead, refresh, standing_back
+from etcd_charm.cluster.operations.rebuild import decisions as rebuild
+from etcd_charm.cluster.operations.restore import decisions as restore
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.schedule import SOON_S
 from etcd_charm.cluster.settings import Settings
@@ -32,7 +26,7 @@ from etcd_charm.cluster.steps import AppWrites, Plan, Waiting, WokenBy
 from etcd_charm.cluster.timing import decide_shown
 from etcd_charm.reconcile.addresses import is_reached_publicly
 from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, JujuFacts
-from etcd_charm.reconcile.relations import bags, branches, credentials
+from etcd_charm.reconcile.relations import bags, branches, credentials, operations
 from etcd_charm.reconcile.relations.backups import request_bucket
 from etcd_charm.reconcile.relations.client_answers import ClientAnswers
 from etcd_charm.reconcile.relations.endpoints import (
@@ -135,8 +129,7 @@ class Publisher:
         if writes.claim is not None and (writes.replaces_claim or not bag.get(bags.CLAIM)):
             bag[bags.CLAIM] = bags.encode_claim(writes.claim)
         if writes.ends_restore:
-            failure = writes.restore_failure or ""
-            bags.write(bag, {bags.RESTORE: "", bags.RESTORE_FAILURE: failure})
+            bags.write(bag, operations.encode_restore(None, writes.restore_failure or ""))
         if writes.releases_claim:
             bag[bags.CLAIM] = ""
         if writes.cluster_id is not None:
@@ -145,12 +138,10 @@ class Publisher:
             credentials.advance_rotation(self._charm.model, bag, writes.rotation)
         elif writes.rotation is not None:
             credentials.end_rotation(self._charm.model, bag)
-        if writes.rebuild is not None:
-            order = writes.rebuild
-            text = bags.encode_rebuild(order) if isinstance(order, Rebuild) else ""
-            bags.write(bag, {bags.REBUILD: text})
+        if writes.rebuild is not None or writes.ends_rebuild:
+            bags.write(bag, operations.encode_rebuild(writes.rebuild, writes.rebuild_failure))
         if writes.rebuilt is not None:
-            bags.write(bag, {bags.REBUILT: bags.encode_rebuild(writes.rebuilt)})
+            bags.write(bag, operations.encode_rebuilt(writes.rebuilt))
             branches.begin_branch(self._charm, writes.rebuilt)
         if writes.refresh is not None:
             record = writes.refresh
@@ -186,9 +177,11 @@ class Publisher:
             content[bags.REVOKING] = credentials.limit_revoking(bag) if juju.revoking else ""
         bags.write(bag, content)
 
-    def write_users(self, clients: ClientFacts) -> None:
+    def write_users(self, facts: Facts) -> None:
         """Record the roles of certificates' users, so that a restore readmits nobody. Leader only."""
-        bag, users = self._app_bag, clients.users
+        bag, clients, users = self._app_bag, facts.clients, facts.clients.users
+        if bag is not None and facts.view is not None and facts.view.standby is not None:
+            bags.write(bag, {bags.CREATED_USERS: ""})  # the primary's users have replaced them
         if bag is None or clients.auth_history is None:
             return
         before = bags.decode_lists(bag, bags.LAST_ROLES)
@@ -198,6 +191,9 @@ class Publisher:
         ):
             logger.info("roles have changed: %s", line)
         bags.write(bag, {bags.LAST_ROLES: bags.encode_lists(after)})
+        bags.write_created_users(
+            bag, facts.record.claim.token if facts.record.claim else "", after
+        )
         bags.write(bag, {bags.AUTH_HISTORY: bags.encode_lists(clients.auth_history)})
 
     def record_options(self, juju: JujuFacts) -> None:
@@ -210,10 +206,9 @@ class Publisher:
 
     def withdraw_restore(self, juju: JujuFacts, reason: str) -> None:
         """Cancel this unit's pending restore. That writes only to Juju: the disk may be full."""
-        order, local = juju.record.restore, self._workload.snapshots.read_restore()
-        is_own = order and (order.unit, order.restore_id) == (juju.unit, local.restore_id)
-        if is_own and local.state is RestoreState.READY and not local.has_swapped:
-            self._write_own({bags.RESTORE_STEP: f"{local.restore_id} {RestoreState.FAILED.value}"})
+        local = self._workload.snapshots.read_restore().progress
+        if step := restore.withdraw(juju.record.restore, juju.unit, local):
+            self._write_own(operations.encode_restore_step(step, reason))
             self.write_app(AppWrites(ends_restore=True, restore_failure=reason))
 
     def write_unit(
@@ -224,6 +219,7 @@ class Publisher:
         if relation is None:
             return
         member = facts.member if facts.engine.is_running else None
+        answers = isolation.list_answers(facts)
         content = {
             bags.ADDRESS: juju.addresses.client,
             bags.APPLICATIONS: juju.addresses.applications if _is_followed(facts) else "",
@@ -238,16 +234,22 @@ class Publisher:
             bags.SERVER_TRUST: " ".join(sorted(juju.server_trust)),
             bags.CLIENT_TRUST: " ".join(sorted(_list_let_in(juju, facts))),
             bags.CUT_OFF: "yes" if member is not None and member.is_cut_off else "",
+            bags.UNSOUND: "yes" if member is not None and member.is_unsound else "",
             bags.NOT_STARTED: _describe_start(facts),
-            bags.INTERNAL_ERROR: facts.engine.internal_error,
-            bags.ENGINE: bags.encode_refresh(facts.engine.upgrade),
-            bags.REPAIRED: _number(facts.engine.repairs.last_s),
+            bags.INTERNAL_ERROR: facts.engine.process.internal_error,
+            bags.REPAIRED: _number(facts.engine.storage.repairs.last_s),
             bags.NOTICES: json.dumps(facts.engine.notices) if facts.engine.notices else "",
             bags.PAUSED: "yes" if facts.engine.is_paused else "no",
             bags.REACHED: " ".join(sorted(facts.reached)),
+            bags.QUORUM_ASKED: _number(isolation.choose_question(facts)),
+            bags.QUORUM_ANSWERS: json.dumps(answers) if answers else "",
+            bags.STOPPED_BY_HAND: _number(dead.choose_stop_mark(facts)),
             bags.ROTATION_STEP: rotation.describe_step(facts),
-            bags.REBUILD_STEP: rebuild.describe_step(facts),
-            bags.RESTORE_STEP: restore.describe_step(facts),
+            **operations.encode_upgrade(facts.engine.upgrade),
+            **operations.encode_rebuild_step(rebuild.publish_step(facts)),
+            **operations.encode_restore_step(
+                restore.publish_step(facts), facts.engine.restore.problem
+            ),
         }
         if member is not None:
             content[bags.MEMBER_ID] = f"{member.member_id:x}"
@@ -381,7 +383,7 @@ class Publisher:
 
 
 def _describe_start(facts: Facts) -> str:
-    if facts.engine.is_crashing:
+    if facts.engine.process.is_crashing:
         return bags.CRASHING
     return "yes" if facts.start_problem else ""
 

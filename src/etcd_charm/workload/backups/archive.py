@@ -3,7 +3,7 @@
 import hashlib
 import time
 from collections.abc import Iterable
-from dataclasses import astuple
+from dataclasses import asdict, astuple
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -34,20 +34,26 @@ class LocalArchive:
 
     def __init__(self, paths: Paths, part: StatePart[BucketState]) -> None:
         self._part = part
+        self._checked: BucketState | None = None
         self._paths = paths
 
     def open_store(self, bucket: Bucket) -> Storage:
         return _open_s3(bucket)
 
     def check_bucket(self, bucket: Bucket) -> str:
-        last, now_s = self._part.load(), int(time.time())
+        last, now_s = self._checked or self._part.load(), int(time.time())
         asked = hashlib.sha256(repr(astuple(bucket)).encode()).hexdigest()
         holds_s = REFUSED_HOLDS_S if last.bucket_problem else GOOD_HOLDS_S
         if asked == last.bucket_asked and 0 <= now_s - last.bucket_asked_s < holds_s:
             return last.bucket_problem
         problem = _open_s3(bucket).find_problem()
-        self._part.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
+        self._checked = BucketState(asked, now_s, problem)
         return problem
+
+    def record_bucket_check(self) -> None:
+        if self._checked is not None:
+            self._part.note(**asdict(self._checked))
+            self._checked = None
 
     def keep_archiver(self, unit: str, wanted: Archiving) -> None:
         archive_service.keep(self._paths, unit, wanted)

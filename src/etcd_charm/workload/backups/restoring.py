@@ -20,7 +20,8 @@ from typing import Any
 
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import Access, RestoreState
+from etcd_charm.cluster.facts import Access
+from etcd_charm.cluster.operations.restore.state import RESTORER, Event, Phase, RestoreFacts
 from etcd_charm.workload.admin import Admin, ask_revision, read_roles
 from etcd_charm.workload.backups import snapshots, v2_keys
 from etcd_charm.workload.backups.time_limits import extend_limit
@@ -74,6 +75,8 @@ RESTORED_COPIES = 1
 """A store is about as large as its snapshot. A restore is only refused for what it surely needs."""
 VERIFIED_COPIES = 2
 """Values that fill half a page make it twice as large, and no check is worth a full disk."""
+STORED = {Phase.READY: "ready", Phase.RESTORED: "restored", Phase.FAILED: "failed"}
+"""The phases in the unit's state. `SWAPPED` is stored as `ready`, with the place of the previous data."""
 NO_HASH = (
     "it has no hash, so it may be truncated: copy it here again. If it is a copy of etcd's "
     "member/snap/db, pack it first: tar czf snapshot.tar.gz db"
@@ -160,14 +163,14 @@ def prepare_restore(
         restore_id=options.restore_id,
         token=options.token,
         former_token=wanted.token,
-        state=RestoreState.READY.value,
+        state=STORED[Phase.READY],
         target=str(options.target),
         keeps_backup=options.keeps_backup,
     )
     machine.store.storage.change(restore=memory)
     unserved = v2_target if v2_target.is_file() else None
     return RestoreReport(
-        RestoreState.READY,
+        read_progress(memory),
         revision=proof.revision,
         v2_left=unserved,
         roles=proof.roles,
@@ -467,6 +470,9 @@ def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: 
     if name_failed(home, restore_id).is_dir():
         _put_back(machine, home, order)
         return
+    if not fresh.is_dir() and not order.former:
+        _finish(machine, order, Event.UNABLE, f"the prepared data is gone from {fresh}")
+        return
     if fresh.is_dir():
         machine.service.stop()
         if not _keep_backup(machine, home, order) or not _try_disk(machine, home, order):
@@ -482,7 +488,7 @@ def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: 
         return
     _write_left_v2(machine, url, name_v2(home, restore_id))
     machine.store.member.change(founded_token=order.token, has_left=False)
-    _finish(machine, order, RestoreState.RESTORED)
+    _finish(machine, order, Event.SERVES)
 
 
 def _write_left_v2(machine: Machine, url: str, file: Path) -> None:
@@ -515,7 +521,7 @@ def _keep_backup(machine: Machine, home: Path, order: RestoreProgress) -> bool:
         backup = snapshots.keep_backup(data, Path(order.target))
     except OSError as error:
         reason = f"the present data cannot be archived in {order.target}: {error.strerror}"
-        _finish(machine, order, RestoreState.FAILED, reason)
+        _finish(machine, order, Event.UNABLE, reason)
         _drop_prepared(home, order.restore_id)
         return False
     machine.store.storage.change(restore=replace(order, backup=str(backup)))
@@ -531,7 +537,7 @@ def _try_disk(machine: Machine, home: Path, order: RestoreProgress) -> bool:
             (Path(directory) / "probe").write_bytes(bytes(SWAP_BYTES))
     except OSError as error:
         reason = f"the disk of the data took no files: {error.strerror}"
-        _finish(machine, order, RestoreState.FAILED, reason)
+        _finish(machine, order, Event.UNABLE, reason)
         _drop_prepared(home, order.restore_id)
         return False
     return True
@@ -564,14 +570,20 @@ def _put_back(machine: Machine, home: Path, order: RestoreProgress) -> None:
     if former.is_dir():
         former.replace(data)
     machine.data.mark(home, order.former_token)
-    _finish(machine, order, RestoreState.FAILED, "the restored data does not start")
+    _finish(machine, order, Event.DOES_NOT_START, "the restored data does not start")
 
 
-def _finish(
-    machine: Machine, order: RestoreProgress, state: RestoreState, problem: str = ""
-) -> None:
+def _advance(order: RestoreProgress, event: Event, problem: str) -> RestoreProgress:
+    """Return a restore after an event that ends it. One that has ended already stays as it is."""
+    phase = _read_phase(order)
+    if not RESTORER[phase]:
+        return order
+    return replace(order, state=STORED[RESTORER[phase][event]], problem=problem)
+
+
+def _finish(machine: Machine, order: RestoreProgress, event: Event, problem: str = "") -> None:
     present = machine.store.storage.load().restore or order
-    machine.store.storage.change(restore=replace(present, state=state.value, problem=problem))
+    machine.store.storage.change(restore=_advance(present, event, problem))
 
 
 def end_lost(machine: Machine, storage: Path | None) -> None:
@@ -586,13 +598,13 @@ def end_lost(machine: Machine, storage: Path | None) -> None:
     if name_failed(home, order.restore_id).is_dir():
         _put_back(machine, home, order)
     elif fresh.is_dir() and machine.data.has_data(home):
-        _finish(machine, order, RestoreState.FAILED, "the action was cut short")
+        _finish(machine, order, Event.UNDONE, "the action was cut short")
         _drop_prepared(home, order.restore_id)
     else:
         if fresh.is_dir():
             _exchange(machine, home, fresh, storage)
         machine.data.mark(home, order.former_token)
-        ended = replace(order, token=order.former_token, state=RestoreState.RESTORED.value)
+        ended = replace(order, token=order.former_token, state=STORED[Phase.RESTORED])
         with machine.store.transaction():
             machine.store.storage.change(restore=ended)
             machine.store.member.change(founded_token=order.former_token, has_left=False)
@@ -609,36 +621,31 @@ def give_up(part: StatePart[StorageState], restore_id: str, reason: str) -> bool
         return True
     if order.former:
         return False
-    failed = replace(order, state=RestoreState.FAILED.value, problem=reason)
-    part.change(restore=failed)
+    part.change(restore=_advance(order, Event.UNABLE, reason))
     if home := part.load().home:
         _drop_prepared(Path(home), restore_id)
     return True
 
 
-def read_report(order: RestoreProgress | None) -> RestoreReport:
-    """Return how far the last restore on this machine came."""
+def _read_phase(order: RestoreProgress) -> Phase:
+    phase = next(phase for phase, word in STORED.items() if word == order.state)
+    return Phase.SWAPPED if phase is Phase.READY and order.former else phase
+
+
+def read_progress(order: RestoreProgress | None, token: str = "") -> RestoreFacts:
+    """Return how far the last restore on this machine came. ``token`` is the application's."""
     if order is None:
-        return RestoreReport()
-    return RestoreReport(
-        state=RestoreState(order.state),
-        backup=Path(order.backup) if order.backup else None,
-        problem=order.problem,
-        restore_id=order.restore_id,
-        has_swapped=bool(order.former),
-    )
+        return RestoreFacts()
+    phase = _read_phase(order)
+    has_swapped = bool(order.former) and phase is not Phase.FAILED
+    is_unrecorded = has_swapped and order.former_token == token != order.token
+    return RestoreFacts(order.restore_id, phase, order.problem, is_unrecorded)
 
 
-def has_swapped(order: RestoreProgress | None) -> bool:
-    """Whether a restore is between its swap and its end: the restored data may serve already."""
-    return order is not None and order.state == RestoreState.READY.value and bool(order.former)
-
-
-def is_swap_unrecorded(order: RestoreProgress | None, token: str) -> bool:
-    """Whether a restore has swapped, and the application still has the ``token`` from before."""
-    if order is None or not order.former or order.state == RestoreState.FAILED.value:
-        return False
-    return order.former_token == token != order.token
+def read_report(order: RestoreProgress | None) -> RestoreReport:
+    """Return that, and where the previous data is archived."""
+    backup = Path(order.backup) if order and order.backup else None
+    return RestoreReport(read_progress(order), backup)
 
 
 def demand_idle(order: RestoreProgress | None) -> None:
@@ -647,5 +654,5 @@ def demand_idle(order: RestoreProgress | None) -> None:
     Raises:
         Retry: one is under way.
     """
-    if has_swapped(order):
+    if read_progress(order).phase is Phase.SWAPPED:
         raise Retry("another restore is being swapped in")

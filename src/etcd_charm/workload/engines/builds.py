@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from etcd_charm.cluster.members.refresh import AUTO
 from etcd_charm.workload.machine import host
 
 CURRENT: Final = "current"
@@ -88,8 +89,14 @@ class Builds:
 
     @property
     def is_rollback(self) -> bool:
-        """Whether the staged build has a lower version than the current one, or the same and is older."""
-        return is_complete(self.current) and _rank(self.staged) < _rank(self.current)
+        """Whether the staged build has a lower version than the current one, or the same and is older.
+
+        The option `compiled-engine` changes between two builds of the same sources. Neither is older.
+        """
+        is_same = self.staged.name.removesuffix(AUTO) == self.current.name.removesuffix(AUTO)
+        return (
+            not is_same and is_complete(self.current) and _rank(self.staged) < _rank(self.current)
+        )
 
     def stage(self, target: Path) -> None:
         """Make a build the next one, and delete those that nothing needs any more.

@@ -9,14 +9,20 @@ import platform
 import re
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from etcd_charm.cluster.members.refresh import AUTO
 from etcd_charm.workload.engines import install
 from etcd_charm.workload.engines.builds import Builds, is_complete, mark_complete
+from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
 logger = logging.getLogger(__name__)
+
+FAILURE: Final = "compiled-failure"
+"""In a build that has fallen back: the reason."""
 
 Test = Callable[[Path], str]
 """Returns what is wrong with a build; empty if nothing is."""
@@ -35,50 +41,59 @@ def install_fastest(paths: Paths, test: Test) -> Path:
     if install.is_installed(target):
         return target
     wheel, current = next(filter(_fits, wheels), None), Builds(paths.engines).current
+    failure = ""
     with install.reporting_failure():
         if wheel is None:
             logger.info("no compiled engine fits this machine; using the interpreted one")
+        elif target.resolve() == current and install.find_packages(current).is_dir():
+            # It has only lost files, and a member may run from it.
+            wheel, failure = wheel if _is_compiled(current) else None, read_failure(current)
         elif target.resolve() == current:
-            wheel = wheel if _may_replace_current(paths, wheel, target, test) else None
+            failure = _test_copy(paths, wheel, target, test)
         elif not is_complete(current):
             version = install.make_environment(paths.wheelhouse, target, wheel)
-            if _passes(target, test):
+            if not (failure := _run(test, target)):
                 mark_complete(target, version)
                 return target
-            wheel = None
-    install.install_wheelhouse(paths.wheelhouse, target, wheel)
+    if failure:
+        fall_back(paths, target, failure)
+    else:
+        install.install_wheelhouse(paths.wheelhouse, target, wheel)
     return target
 
 
-def fall_back(paths: Paths, builds: Builds, failure: str) -> bool:
-    """Give the staged build the interpreted wheel instead of the compiled one; return whether it did."""
+def can_fall_back(builds: Builds) -> bool:
+    """Whether the staged build has the charm's compiled wheel, and could take the interpreted one."""
     staged = builds.staged
-    if staged == builds.current or not staged.name.endswith(AUTO) or not _is_compiled(staged):
-        return False
-    _log_failure(failure)
-    install.install_wheelhouse(paths.wheelhouse, staged)
-    return True
+    return staged != builds.current and staged.name.endswith(AUTO) and _is_compiled(staged)
 
 
-def _may_replace_current(paths: Paths, wheel: Path, current: Path, test: Test) -> bool:
-    if install.find_packages(current).is_dir():
-        return _is_compiled(current)  # it has only lost files, and a member may run from it
+def fall_back(paths: Paths, build: Path, failure: str) -> None:
+    """Give a build the interpreted wheel, and keep the reason with it."""
+    logger.warning("the compiled engine has failed (%s); using the interpreted one", failure)
+    install.install_wheelhouse(paths.wheelhouse, build)
+    host.write_file(build / FAILURE, failure, mode=0o644)
+
+
+def read_failure(build: Path) -> str:
+    """Return why a build has fallen back to the interpreted wheel; empty if it has not."""
+    with suppress(OSError):
+        return "" if _is_compiled(build) else (build / FAILURE).read_text(errors="replace")
+    return ""
+
+
+def _test_copy(paths: Paths, wheel: Path, current: Path, test: Test) -> str:
     copy = current.with_name(f".{current.name}")  # systemd keeps starting the current one
     try:
         install.make_environment(paths.wheelhouse, copy, wheel)
-        return _passes(copy, test)
+        return _run(test, copy)
     finally:
         shutil.rmtree(copy, ignore_errors=True)
 
 
-def _passes(build: Path, test: Test) -> bool:
-    if failure := test(build):
-        _log_failure(f"pre-flight test: {failure}")
-    return not failure
-
-
-def _log_failure(failure: str) -> None:
-    logger.warning("the compiled engine has failed (%s); using the interpreted one", failure)
+def _run(test: Test, build: Path) -> str:
+    failure = test(build)
+    return f"pre-flight test: {failure}" if failure else ""
 
 
 def _is_compiled(build: Path) -> bool:

@@ -21,9 +21,9 @@ from typing import Final
 
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.members.versions import find_misfit, find_missed_repair, parse_version
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups.damage import demand_whole

@@ -25,8 +25,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.identity import Identity
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
 from etcdwire.data_classes import changeable
 from etcdwire.protobuf import DecodeError, Message, decode, encode, of
 

@@ -5,13 +5,11 @@ from pathlib import Path
 from typing import Protocol
 
 from etcd_charm.cluster.conditions import Condition
-from etcd_charm.cluster.facts import (
-    Access,
-    LogPosition,
-    RestoreState,
-)
+from etcd_charm.cluster.facts import Access
 from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.interfaces.tls import ServerMaterial
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
+from etcd_charm.cluster.operations.restore.state import RestoreFacts
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.certificates import KeyPair
 from etcd_charm.workload.engines.builds import Builds
@@ -234,13 +232,9 @@ class RestoreOptions:
 class RestoreReport:
     """How far the last restore on this machine came."""
 
-    state: RestoreState = RestoreState.NONE
+    progress: RestoreFacts = RestoreFacts()
     backup: Path | None = None
-    problem: str = ""
     revision: int = 0
-    restore_id: str = ""
-    has_swapped: bool = False
-    """Whether the restored data took the place of the present, and may serve."""
     v2_left: Path | None = None
     """The file with the snapshot's keys of v2, if the engine does not serve these."""
     roles: Mapping[str, Sequence[str]] | None = None

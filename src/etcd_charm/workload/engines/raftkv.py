@@ -6,9 +6,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.members.versions import parse_version
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.time_limits import extend_limit

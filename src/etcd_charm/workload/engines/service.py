@@ -186,6 +186,12 @@ class Service:
             time.sleep(POLL_S)
         return False
 
+    def was_stopped(self) -> bool:
+        """Whether somebody has stopped the engine. After any other end systemd restarts it."""
+        found = _try_show(self.name, "ActiveState", "Job")
+        state, has_job = found.get("ActiveState"), bool(found.get("Job"))
+        return has_job if state == "deactivating" else state == "inactive" and not has_job
+
     def _has_ended(self) -> bool:
         """Whether the engine does not run, and no start is queued."""
         found = _try_show(self.name, "ActiveState", "Job")

@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 from itertools import pairwise
 
-from etcd_charm.workload.machine.state import MetricState, StatePart
+from etcd_charm.workload.machine.state import MetricState
 
 SAMPLES_MIN = 100
 """Fewer syncs have no 99th percentile."""
@@ -23,16 +23,13 @@ Buckets = tuple[tuple[float, int], ...]
 """(upper bound in seconds, how many syncs took at most so long), ascending; the last is all."""
 
 
-def measure(part: StatePart[MetricState], metrics: bytes) -> int:
-    """Return how long the engine's syncs take, in milliseconds; 0 while that is unknown."""
-    last = part.load()
+def measure(last: MetricState, metrics: bytes) -> tuple[int, tuple[int, ...]]:
+    """Return how long the engine's syncs take in milliseconds, or 0; and the counts, if it is news."""
     buckets = tuple((float(bound), int(count)) for bound, count in _BUCKET.findall(metrics))
     p99_ms = find_p99_ms(since(last.sync_counts, buckets))
-    counts, now_s = tuple(count for _, count in buckets), int(time.time())
     if p99_ms is None:
-        return last.sync_p99_ms if now_s - last.sync_measured_s < HOLDS_S else 0
-    part.note(sync_counts=counts, sync_p99_ms=p99_ms, sync_measured_s=now_s)
-    return p99_ms
+        return last.sync_p99_ms if time.time() - last.sync_measured_s < HOLDS_S else 0, ()
+    return p99_ms, tuple(count for _, count in buckets)
 
 
 def since(before: Sequence[int], now: Buckets) -> Buckets:

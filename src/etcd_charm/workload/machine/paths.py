@@ -64,7 +64,7 @@ class Paths:
     trial_config = _Rooted("/run/etcd-charm/etcd.conf.yml")
     """The configuration that goes with `find_trial_file`."""
     last_stop = _Rooted("/run/etcd-charm/last-stop")
-    """A file that the wake script touches whenever the engine ends. No reboot keeps it."""
+    """When and how the engine last ended, as systemd tells the wake script. No reboot keeps it."""
     crashes = _Rooted("/run/etcd-charm/crashes")
     """The Unix times of the engine's last crashes, from the same script."""
     in_charge = _Rooted("/run/etcd-charm/in-charge")

@@ -7,8 +7,8 @@ the cluster. Released charms read the same file after a rollback, so keys keep t
 import json
 import logging
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, field
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar, cast
@@ -23,7 +23,7 @@ from etcdwire.data_classes import frozen
 
 logger = logging.getLogger(__name__)
 
-VERSION: Final = 5
+VERSION: Final = 6
 """Each version adds fields, which earlier files get by default. Version 1 names no version."""
 KEYS: Final = {"last_known_endpoints": "doors", "last_known_cluster_id": "doors_cluster_id"}
 """The fields whose keys in the file have other names."""
@@ -129,16 +129,20 @@ class CertificateState:
 
 @frozen
 class TrialState:
-    """The staged build that failed here, in which attempt, and why."""
+    """The staged build that failed here, in which attempt, and why; or whose trial is postponed."""
 
     failed_build: str = ""
     failed_attempt: int = 0
     failure: str = ""
+    postponed_build: str = ""
+    postponed_by: str = ""
+    interruptions: int = 0
+    """How often an outside cause has interrupted the trial of that build, and the last such cause."""
 
 
 @frozen
 class RebuildProgress:
-    """This member's part in the last rebuild. `EngineFacts` describes the fields."""
+    """This member's part in the last rebuild. `RebuildFacts` describes the fields."""
 
     rebuild_id: str = ""
     rebuild_state: str = "none"
@@ -162,6 +166,7 @@ class AbsenceState:
     absences: tuple[tuple[MemberId, int], ...] = ()
     silent_since_s: dict[str, int] = field(default_factory=dict)
     silence_seen_s: int = 0
+    stop_marks: dict[str, int] = field(default_factory=dict)
     no_quorum_since_s: int = 0
 
 
@@ -302,20 +307,22 @@ class SharedState:
                 raise
 
     @contextmanager
-    def collect(self) -> Iterator[Values]:
-        """Hand a block's changes to the caller, and write none. Reads see the old values."""
-        self._pending = {}
+    def _batch(self, write: Callable[[Values], None]) -> Iterator[None]:
+        changes: Values = {}
+        self._pending = changes
         try:
-            yield self._pending
+            yield
         finally:
             self._pending = None
+        write(changes)
 
-    @contextmanager
-    def transaction(self) -> Iterator[None]:
-        """Change several parts in one write at the end of the block."""
-        with self.collect() as changes:
-            yield
-        self.update(changes)
+    def transaction(self) -> AbstractContextManager[None]:
+        """Change several parts in one write at the end of the block. Reads see the old values."""
+        return self._batch(self.update)
+
+    def noting(self) -> AbstractContextManager[None]:
+        """The same for what a full disk may lose: see `note`."""
+        return self._batch(self.note)
 
     def add_notice(self, notice: Notice, at_s: int = 0) -> None:
         """Have the status report an event, which by default happens now."""

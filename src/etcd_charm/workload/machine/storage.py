@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.disk import DISK_FULL_BYTES, Disk
+from etcd_charm.cluster.disk import SCRATCH_BYTES, Disk
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.notices import Notice
@@ -157,11 +157,17 @@ class DataDirectory:
     def read_disk(self, storage: Path | None) -> Disk:
         """Return how full the file system under the data is."""
         home = self.choose_home(storage)
+        root = replace(host.read_disk(self._paths.root), is_read_only=False)
+        lacks_space = root.is_bad or 0 < root.free_bytes < SCRATCH_BYTES
         if not home.is_dir():
-            return Disk()
+            return Disk(lacks_scratch_space=lacks_space)
         is_local = home == self._paths.local
-        is_root_full = not is_local and shutil.disk_usage(self._paths.root).free < DISK_FULL_BYTES
-        return replace(host.read_disk(home), is_local=is_local, is_root_full=is_root_full)
+        return replace(
+            host.read_disk(home),
+            is_local=is_local,
+            is_root_full=root.is_bad and not is_local,
+            lacks_scratch_space=lacks_space,
+        )
 
     def mark(self, home: Path, token: str) -> None:
         """Say whose data this is."""

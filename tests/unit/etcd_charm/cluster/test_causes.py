@@ -1,14 +1,13 @@
 """A status names the real cause, and only while it lasts."""
 
 import shutil
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from etcd_charm.cluster.conditions import Code, Level
 from etcd_charm.cluster.damage import Cause, Damage
-from etcd_charm.cluster.facts import Claim, DataState, EngineFacts, PeerUnit
+from etcd_charm.cluster.facts import Claim, DataState, PeerUnit
 from etcd_charm.cluster.manual_work import ManualWork
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe, describe_app
@@ -16,6 +15,7 @@ from etcd_charm.cluster.steps import BeginRepair, RestartMember, UpdateMember
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.workload.engines.service import Service
 from etcd_charm.workload.machine import host
+from tests.kit.charm_facts import change_engine, make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, url, view
 from tests.unit.etcd_charm.workload.test_machine_steps import authorities, machine, paths
 
@@ -37,15 +37,17 @@ def test_a_minute_of_restarts_is_a_crash_loop_even_after_clean_exits(
 ):
     monkeypatch.setattr("time.time", lambda: 1000)
     machine.count_restarts = iter([(1, False), (restarts, False)]).__next__
-    assert not machine.workload.inspect("token", None).crashing_since_s
-    since_s = machine.workload.inspect("token", None).crashing_since_s
-    engine = replace(RUNNING, crashing_since_s=since_s, crashes_s=(10, 20))
+    first = machine.workload.inspect("token", None)
+    assert not first.process.crashing_since_s
+    machine.workload.record_samples(first, None)
+    since_s = machine.workload.inspect("token", None).process.crashing_since_s
+    engine = change_engine(RUNNING, crashing_since_s=since_s, crashes_s=(10, 20))
     assert report(facts(engine=engine, view=view(member(0)), now_s=now_s)).level is level
 
 
 @pytest.mark.parametrize(("now_s", "level"), [(1020, Level.BLOCKED), (1030, Level.ACTIVE)])
 def test_a_crash_loop_ends_when_the_next_crash_is_overdue(now_s, level):
-    engine = replace(RUNNING, crashing_since_s=900, crashes_s=(970, 985, 1000))
+    engine = change_engine(RUNNING, crashing_since_s=900, crashes_s=(970, 985, 1000))
     assert report(facts(engine=engine, view=view(member(0)), now_s=now_s)).level is level
 
 
@@ -78,14 +80,14 @@ def test_a_learner_shows_its_transfer(is_reachable):
     own = member(0, is_learner=True, is_reachable=is_reachable)
     cluster = view(own, member(1, applied_index=5000, db_size_bytes=300 << 20))
     assert report(facts(1, view=cluster)).message == "catching up as a learner: copying 300 MiB"
-    engine = replace(RUNNING, start_progress="receiving a snapshot: 40 %")
+    engine = change_engine(RUNNING, start_progress="receiving a snapshot: 40 %")
     assert report(facts(1, view=cluster, engine=engine)).message.endswith("a snapshot: 40 %")
 
 
 def test_a_fresh_unit_waits_for_the_founders_databag():
     known = facts(
         1,
-        engine=EngineFacts(is_homeless=True),
+        engine=make_engine(is_homeless=True),
         claim=Claim("etcd/1", "token"),
         peers=(PeerUnit("etcd/1", url(1)),),
     )
@@ -110,18 +112,18 @@ def test_a_full_root_disk_is_named_beside_storage_with_room(machine, tmp_path, m
         "disk_usage",
         lambda path: SimpleNamespace(total=1 << 30, free=(path == storage) << 30),
     )
-    engine = replace(RUNNING, disk=machine.data.read_disk(storage))
+    engine = change_engine(RUNNING, disk=machine.data.read_disk(storage))
     assert report(facts(engine=engine, view=view(member(0)))).message.endswith(
         "1 member, root disk full"
     )
-    failing = report(facts(engine=replace(engine, is_ready=False)))
+    failing = report(facts(engine=change_engine(engine, is_ready=False)))
     assert failing.message.startswith("root disk of etcd/0 full: make room")
 
 
 @pytest.mark.parametrize("has_quorum", [True, False])
 def test_a_member_without_its_address_skips_the_turn_only_without_a_quorum(has_quorum):
     cluster = view(member(0), member(1), member(2), has_quorum=has_quorum)
-    engine = replace(RUNNING, has_lost_address=True)
+    engine = change_engine(RUNNING, has_lost_address=True)
     plan = decide(facts(1, 2, engine=engine, view=cluster, wanted="c2", peer_url=url(9)))
     assert plan.steps == (() if has_quorum else (RestartMember("c2"),))
 
@@ -158,14 +160,14 @@ def test_members_that_have_swapped_addresses_do_not_wait_for_each_other():
     [([2], (), True), ([1, 2], (), False), ([2], ("r1",), False)],
 )
 def test_a_majority_keeps_its_data_after_a_manual_forced_start(listed, stopped_for, is_kept):
-    engine = replace(RUNNING, is_running=False, stopped_for=stopped_for)
+    engine = change_engine(RUNNING, is_running=False, stopped_for=stopped_for)
     known = facts(1, 2, engine=engine, member_id=100, view=view(*map(member, listed)))
     assert (not decide(known).steps) == is_kept
     assert report(known).message.startswith("two clusters: etcd/0 etcd/1, and the rest") == is_kept
 
 
 def test_members_that_have_all_lost_their_files_ask_for_a_snapshot():
-    engine = replace(RUNNING, data=DataState.NEW, manual=ManualWork(has_lost_files=True))
+    engine = change_engine(RUNNING, data=DataState.NEW, manual=ManualWork(has_lost_files=True))
     known = facts(1, 2, engine=engine, view=view(*map(member, range(3)), has_quorum=False))
     for shown in (report(known), describe_app(known, decide(known))):
         assert shown.level is Level.BLOCKED

@@ -10,17 +10,16 @@ from etcd_charm.cluster.facts import (
     Claim,
     ClusterView,
     DataState,
-    EngineFacts,
     Facts,
     MemberId,
     MemberView,
     PeerUnit,
-    Rebuild,
     Turn,
     UnitName,
 )
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave, is_removal_known
 from etcd_charm.cluster.members.membership import GHOST_ABSENCE_S, find_ghosts
+from etcd_charm.cluster.operations.rebuild.state import Rebuild
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.cluster.steps import (
@@ -33,7 +32,7 @@ from etcd_charm.cluster.steps import (
     UpdateMember,
     WokenBy,
 )
-from tests.kit.charm_facts import change_facts, make_facts
+from tests.kit.charm_facts import change_engine, change_facts, make_engine, make_facts
 
 ME = UnitName("etcd/0")
 
@@ -72,17 +71,17 @@ def facts(*units: int, **changes) -> Facts:
         "cluster_id": "7",
         "access": "on  without ",
         "peers": peers,
-        "engine": EngineFacts(is_running=True, data=DataState.OURS, started_with="c1"),
+        "engine": make_engine(is_running=True, data=DataState.OURS, started_with="c1"),
         "wanted": "c1",
         "now_s": 1000,
     }
     return make_facts(**{**fields, **changes})
 
 
-STOPPED = EngineFacts(is_running=False, data=DataState.OURS)
+STOPPED = make_engine(is_running=False, data=DataState.OURS)
 SILENT = member(0, is_reachable=False)
-EMPTY = EngineFacts()
-FOREIGN = EngineFacts(is_running=True, data=DataState.FOREIGN)
+EMPTY = make_engine()
+FOREIGN = make_engine(is_running=True, data=DataState.FOREIGN)
 """A leaver whose cluster was replaced by a restore while it served."""
 
 
@@ -99,8 +98,8 @@ def test_a_new_unit_at_the_address_of_a_lost_member_waits_for_its_removal():
     [
         (EMPTY, 0),
         (EMPTY, 5),
-        (EngineFacts(data=DataState.OURS, is_paused=True), 5),
-        (EngineFacts(data=DataState.DETACHED), 5),
+        (make_engine(data=DataState.OURS, is_paused=True), 5),
+        (make_engine(data=DataState.DETACHED), 5),
     ],
 )
 def test_a_leader_that_runs_no_member_removes_a_lost_one(engine, address):
@@ -114,7 +113,7 @@ def test_a_leader_that_runs_no_member_removes_a_lost_one(engine, address):
 
 
 def test_a_paused_leader_looks_again_while_no_other_member_answers():
-    paused = EngineFacts(data=DataState.OURS, is_paused=True)
+    paused = make_engine(data=DataState.OURS, is_paused=True)
     known = facts(1, 2, engine=paused, is_leader=True)
     plan = decide(known)
     assert plan.waiting.woken_by is WokenBy.TIMER
@@ -123,13 +122,13 @@ def test_a_paused_leader_looks_again_while_no_other_member_answers():
 
 
 def test_data_of_another_cluster_is_set_aside_by_a_joiner():
-    foreign = EngineFacts(data=DataState.FOREIGN)
+    foreign = make_engine(data=DataState.FOREIGN)
     plan = decide(facts(1, engine=foreign, view=view(member(1))))
     assert [type(step) for step in plan.steps] == [SetDataAside]
 
 
 def test_data_of_another_cluster_is_not_adopted_by_a_founder():
-    foreign = EngineFacts(data=DataState.FOREIGN)
+    foreign = make_engine(data=DataState.FOREIGN)
     plan = decide(facts(engine=foreign, cluster_id=""))
     assert "storage" in str(plan.blocked)
     assert not plan.steps
@@ -141,7 +140,7 @@ def test_a_stopped_member_starts_without_asking_anybody():
 
 def test_a_long_start_is_waited_for_and_its_progress_shown():
     progress = "starting: loading the store: 25 %, 50 of 200"
-    engine = EngineFacts(is_running=True, data=DataState.OURS, start_progress=progress)
+    engine = make_engine(is_running=True, data=DataState.OURS, start_progress=progress)
     known = facts(view=None, engine=engine)
     plan = decide(known)
     assert not plan.steps
@@ -324,8 +323,8 @@ def test_the_holder_of_a_turn_waits_for_sick_members():
 @pytest.mark.parametrize("has_quorum", [True, False])
 def test_a_member_that_cannot_serve_without_a_quorum_needs_no_turn(trouble, has_quorum):
     """Without trouble it only waits for other machines to boot, and keeps the files that worked."""
-    engine = EngineFacts(is_running=True, is_ready=False, data=DataState.OURS, started_with="c1")
-    engine = dataclasses.replace(engine, **{trouble: True}) if trouble else engine
+    engine = make_engine(is_running=True, is_ready=False, data=DataState.OURS, started_with="c1")
+    engine = change_engine(engine, **{trouble: True}) if trouble else engine
     seen = view(member(0), member(1, is_reachable=False), has_quorum=has_quorum)
     plan = decide(facts(1, engine=engine, wanted="c2", view=seen))
     assert plan.steps == ((RestartMember("c2"),) if trouble and not has_quorum else ())
@@ -343,7 +342,7 @@ def test_a_member_that_cannot_serve_without_a_quorum_needs_no_turn(trouble, has_
     ],
 )
 def test_members_that_cannot_elect_need_no_turn(since_s, leader, others, restarts):
-    engine = EngineFacts(
+    engine = make_engine(
         is_running=True, no_quorum_since_s=since_s, data=DataState.OURS, started_with="c1"
     )
     members = (member(0), member(1, **others), member(2, is_reachable=False))
@@ -355,7 +354,7 @@ def test_members_that_cannot_elect_need_no_turn(since_s, leader, others, restart
 @pytest.mark.parametrize("scheme", ["https", "http"])
 def test_a_member_in_plain_http_that_has_auth_on_restarts_with_tls_or_asks_for_it(scheme):
     """It does not even list the members."""
-    engine = EngineFacts(
+    engine = make_engine(
         is_running=True, is_ready=True, is_locked=True, data=DataState.OURS, started_with="c1"
     )
     url = f"{scheme}://10.0.0.0:2379"
@@ -404,7 +403,7 @@ def test_without_leadership_there_is_nothing_to_hand_over():
         ({"engine": FOREIGN, "view": view(member(0))}, Farewell.STOP),
         ({"view": view(member(1))}, Farewell.STOP),
         ({"engine": EMPTY, "view": None}, Farewell.STOP),
-        ({"engine": EngineFacts(data=DataState.OURS, has_left=True)}, Farewell.STOP),
+        ({"engine": make_engine(data=DataState.OURS, has_left=True)}, Farewell.STOP),
     ],
 )
 def test_farewells(changes, farewell):
@@ -426,7 +425,7 @@ def test_farewells(changes, farewell):
     ],
 )
 def test_farewells_without_data(data, seen, farewell):
-    known = dying(1, 2, view=seen, engine=EngineFacts(data=data))
+    known = dying(1, 2, view=seen, engine=make_engine(data=data))
     assert decide_leave(known).farewell is farewell
 
 
@@ -442,12 +441,12 @@ def test_farewells_without_data(data, seen, farewell):
     ],
 )
 def test_removal_is_advised_only_if_the_cluster_does_without_the_storage(data, seen, is_spare):
-    plan = decide(facts(1, 2, view=seen, engine=EngineFacts(data=data)))
+    plan = decide(facts(1, 2, view=seen, engine=make_engine(data=data)))
     assert ("remove the unit" in str(plan.blocked)) == is_spare
 
 
 def test_a_rebuild_lets_no_unmounted_log_go_before_it_has_a_survivor():
-    known = dying(1, 2, engine=EngineFacts(data=DataState.UNMOUNTED), rebuild=Rebuild("r"))
+    known = dying(1, 2, engine=make_engine(data=DataState.UNMOUNTED), rebuild=Rebuild("r"))
     assert decide_leave(known).farewell is Farewell.RETRY
     named = change_facts(known, rebuild=Rebuild("r", UnitName("etcd/1")))
     assert decide_leave(named).farewell is Farewell.STOP
@@ -462,7 +461,7 @@ def test_a_removal_is_known_when_every_answer_shows_it():
 
 def test_a_lone_member_listens_at_its_new_address_before_it_announces_it():
     """Another may join between the two steps, and then neither would reach the other."""
-    engine = EngineFacts(is_running=True, data=DataState.OURS, started_with="old")
+    engine = make_engine(is_running=True, data=DataState.OURS, started_with="old")
     known = facts(engine=engine, wanted="new", peer_url=url(0) + "0", view=view(member(0)))
     plan = decide(known)
     assert plan.steps == (RestartMember("new"),)

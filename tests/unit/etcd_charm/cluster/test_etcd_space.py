@@ -10,8 +10,8 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace
 from etcd_charm.cluster.usage import EarlyCompaction, Usage
 from etcd_charm.workload.machine.state import StateStore
-from etcd_charm.workload.space import measure
-from tests.kit.charm_facts import change_facts
+from etcd_charm.workload.space import measure, record
+from tests.kit.charm_facts import change_engine, change_facts
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, view
 
 MIB = 1 << 20
@@ -33,7 +33,7 @@ def cluster(*sizes, alarms=(), usage=None, **settings):
         settings=Settings(engine="etcd", quota_bytes=1000 * MIB, **settings),
         view=view(*members, revision=1000, alarms=alarms),
     )
-    return replace(known, engine=replace(known.engine, usage=usage or GROWING))
+    return replace(known, engine=change_engine(known.engine, usage=usage or GROWING))
 
 
 def test_compacts_the_older_half_for_the_fullest_member():
@@ -70,7 +70,9 @@ def test_remembers_what_the_last_five_minutes_wrote(tmp_path, monkeypatch):
             f"etcd_mvcc_db_total_size_in_use_in_bytes {size}\n"
             f"etcd_debugging_mvcc_current_revision {revision}\n"
         )
-        usage = measure(StateStore(tmp_path / "state").space, page.encode(), "etcd")
+        part = StateStore(tmp_path / "state").space
+        usage = measure(part.load(), page.encode(), "etcd")
+        record(part, usage.live_bytes, revision, "etcd")
         return usage.settled_revision, usage.recent_growth_bytes
 
     assert look(0, 10, 100) == (0, 0)
@@ -122,7 +124,7 @@ def test_waits_for_a_calm_cluster():
     known = cluster(*[(400, 100)] * 3)
     first, second = known.peers
     down = replace(known.view, members=(*known.view.members[:2], member(2, is_reachable=False)))
-    failed = replace(known.engine, usage=Usage(upkeep_failed_s=NOW - 60))
+    failed = change_engine(known.engine, usage=Usage(upkeep_failed_s=NOW - 60))
     for changes in (
         {"view": down},
         {"is_leader": False},

@@ -7,7 +7,7 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.damage import Cause, Damage, Repairs
-from etcd_charm.cluster.facts import DataState, EngineFacts, MemberId, Turn
+from etcd_charm.cluster.facts import DataState, MemberId, Turn
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
@@ -16,13 +16,14 @@ from etcd_charm.workload.engines import etcd_crashes
 from etcd_charm.workload.machine import damage_file
 from etcd_charm.workload.machine.state import StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
+from tests.kit.charm_facts import make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import ME, facts, member, view
 from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.workload.test_workload_files import paths
 
 __all__ = ["paths"]
 
-DAMAGED = EngineFacts(data=DataState.DAMAGED, damage=Damage(Cause.DAMAGED))
+DAMAGED = make_engine(data=DataState.DAMAGED, damage=Damage(Cause.DAMAGED))
 DOWN = member(0, is_reachable=False)
 
 
@@ -31,7 +32,7 @@ def list_steps(engine, *members, **changes):
     return [type(step) for step in decide(known).steps]
 
 
-@pytest.mark.parametrize("engine", [DAMAGED, EngineFacts()])
+@pytest.mark.parametrize("engine", [DAMAGED, make_engine()])
 def test_removes_the_member_in_its_turn_before_any_data_moves(engine):
     assert list_steps(engine, DOWN, member(1), member(2)) == [BeginRepair, RemoveMember]
     assert list_steps(engine, DOWN, member(1), member(2), turn_done=1) == []
@@ -50,7 +51,7 @@ def test_does_not_count_a_diverged_member_as_healthy():
 
 
 def test_never_repairs_unmounted_storage():
-    assert list_steps(EngineFacts(data=DataState.UNMOUNTED), DOWN, member(1), member(2)) == []
+    assert list_steps(make_engine(data=DataState.UNMOUNTED), DOWN, member(1), member(2)) == []
 
 
 @pytest.mark.parametrize(("engine", "turn_done"), [("raftkv", 0), ("etcd", 1)])
@@ -58,7 +59,7 @@ def test_yields_the_turn_only_where_a_second_damaged_voter_blocks_the_rejoin(eng
     known = facts(
         *(1, 2, 3, 4),
         settings=Settings(engine=engine),
-        engine=EngineFacts(repairs=Repairs(is_under_way=True)),
+        engine=make_engine(repairs=Repairs(is_under_way=True)),
         view=view(member(1), member(2), member(3), member(4, is_reachable=False)),
         turn=Turn(ME, 1),
     )

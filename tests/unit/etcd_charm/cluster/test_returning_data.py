@@ -7,30 +7,30 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.conditions import Level
-from etcd_charm.cluster.facts import (
-    DataState,
-    EngineFacts,
-    LogPosition,
-    Rebuild,
-    RebuildState,
-    UnitName,
-)
+from etcd_charm.cluster.facts import DataState, UnitName
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
-from etcd_charm.cluster.members.rebuild import (
+from etcd_charm.cluster.operations.rebuild.decisions import (
     decide_outcome,
-    describe_step,
     find_obstacle,
     find_outlived,
+    publish_step,
 )
+from etcd_charm.cluster.operations.rebuild.state import LogPosition, Rebuild
+from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import ForceAlone, SetDataAside, StartMember, StopForRebuild
-from etcd_charm.reconcile.relations.bags import decode_rebuild, encode_rebuild
+from etcd_charm.reconcile.relations.operations import (
+    decode_rebuild,
+    decode_rebuild_step,
+    encode_rebuild,
+    encode_rebuild_step,
+)
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.state import StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
-from tests.kit.charm_facts import change_facts
+from tests.kit.charm_facts import change_facts, make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, view
 from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.workload.test_machine_steps import machine
@@ -68,7 +68,7 @@ def test_data_of_a_removed_member_goes_aside_once(paths, returned, machine):
 
 
 def all_new(*, shown: bool, with_member: bool = False):
-    known = facts(1, 2, view=None, engine=EngineFacts(data=DataState.NEW))
+    known = facts(1, 2, view=None, engine=make_engine(data=DataState.NEW))
     peers = tuple(
         dataclasses.replace(
             peer,
@@ -102,7 +102,7 @@ def test_data_of_another_unit_starts_only_once_the_older_units_are_heard(
 ):
     """Two members that a rebuild has given up would elect a leader of their own."""
     known, unit = all_new(shown=shown), UnitName(f"etcd/{number}")
-    engine = EngineFacts(data=DataState.OURS, is_homeless=is_homeless)
+    engine = make_engine(data=DataState.OURS, is_homeless=is_homeless)
     units = frozenset({unit, *(peer.unit for peer in known.peers)})
     plan = decide(dataclasses.replace(known, unit=unit, engine=engine, units_known=units))
     assert plan.steps == ((StartMember(),) if starts else ())
@@ -116,7 +116,7 @@ def with_returned_storage(listed, *, rebuilt: str, outlived: str):
     return change_facts(
         known,
         unit=unit,
-        engine=EngineFacts(data=DataState.OURS, is_homeless=True, outlived=outlived),
+        engine=make_engine(data=DataState.OURS, is_homeless=True, outlived=outlived),
         units_known=frozenset({unit, *(peer.unit for peer in known.peers)}),
         view=view(*voters, has_quorum=False) if listed else None,
         rebuilt=Rebuild(rebuilt, UnitName("etcd/1")) if rebuilt else None,
@@ -140,7 +140,7 @@ def test_a_member_that_has_not_told_its_new_name_keeps_its_data(takes_part):
     """On its former machine it is reached at once, and a quorum may answer before the name is in."""
     known = with_returned_storage((), rebuilt="", outlived="")
     former = member(5, is_cut_off=not takes_part)
-    engine = EngineFacts(data=DataState.OURS, is_running=True, client_url=former.client_urls[0])
+    engine = make_engine(data=DataState.OURS, is_running=True, client_url=former.client_urls[0])
     plan = decide(
         dataclasses.replace(known, engine=engine, view=view(member(1), member(2), former))
     )
@@ -166,14 +166,14 @@ def test_only_a_quorum_says_that_a_member_has_outlived_a_rebuild(listed, has_quo
 
 def show_log(end: LogPosition, **engine):
     """Return what a unit shows in the third rebuild. The second went on from a log of term 2."""
-    stopped = EngineFacts(
+    stopped = make_engine(
         data=DataState.OURS,
         rebuild_id="r3",
-        rebuild_state=RebuildState.STOPPED,
+        rebuild_state=RebuildPhase.STOPPED,
         position=end,
         **engine,
     )
-    rebuilt = decode_rebuild({"rebuild": encode_rebuild(Rebuild("r2", term=2))})
+    rebuilt = decode_rebuild(encode_rebuild(Rebuild("r2", term=2)))
     return facts(1, is_leader=True, engine=stopped, rebuild=Rebuild("r3"), rebuilt=rebuilt)
 
 
@@ -187,9 +187,11 @@ def test_a_log_that_a_rebuild_gave_up_loses_the_next_whatever_its_term(
 ):
     """It survived the first rebuild. It only beats a learner that has not reached the second."""
     known = show_log(LogPosition(term, 20), **present)
-    step = describe_step(show_log(LogPosition(1_000_009, 90), **left))
+    step = decode_rebuild_step(
+        encode_rebuild_step(publish_step(show_log(LogPosition(1_000_009, 90), **left)))
+    )
     peers = (dataclasses.replace(known.peers[0], rebuild_step=step),)
-    order = decide_outcome(dataclasses.replace(known, peers=peers)).rebuild
+    order = decide_outcome(dataclasses.replace(known, peers=peers), Rebuild("r3")).rebuild
     assert (order.unit, order.term) == (survivor, term if survivor == "etcd/0" else 1_000_009)
 
 
@@ -213,9 +215,9 @@ def test_a_member_notes_the_last_rebuild(bench):
 
 
 def test_the_note_of_a_rebuild_goes_with_the_storage(paths, returned, machine):
-    assert not machine.workload.inspect("token", returned).outlived
+    assert not machine.workload.inspect("token", returned).rebuild.outlived
     DataDirectory(paths, StateStore(paths.memory)).note_outlived(returned, "r1")
-    assert machine.workload.inspect("token", returned).outlived == "r1"
+    assert machine.workload.inspect("token", returned).rebuild.outlived == "r1"
     assert (returned / "outlived-rebuild").is_file()
 
 
@@ -284,7 +286,7 @@ def test_a_voter_whose_storage_is_back_at_another_address_is_not_lost(is_here):
     known = facts(1, view=lost)
     if not is_here:
         peers = tuple(dataclasses.replace(one, has_unlisted_data=True) for one in known.peers)
-        known = dataclasses.replace(known, engine=EngineFacts(), peers=peers)
+        known = dataclasses.replace(known, engine=make_engine(), peers=peers)
     assert "run restore" not in describe(known, decide(known)).message
     assert not find_obstacle(known)
 
@@ -335,7 +337,7 @@ def test_a_rebuild_reads_and_continues_the_log_that_came_with_the_storage(
 def test_a_unit_that_never_started_the_data_on_its_storage_leaves_at_once():
     """Juju introduces no peers to a unit that leaves, so it would never hear of a cluster."""
     known = all_new(shown=False)
-    engine = EngineFacts(data=DataState.OURS, is_homeless=True)
+    engine = make_engine(data=DataState.OURS, is_homeless=True)
     staying = known.units_alive - {known.unit}
     known = dataclasses.replace(known, engine=engine, is_dying=True, units_alive=staying)
     assert decide_leave(known).farewell is Farewell.STOP
@@ -343,7 +345,7 @@ def test_a_unit_that_never_started_the_data_on_its_storage_leaves_at_once():
 
 def test_a_leader_that_leaves_with_data_begins_no_rebuild():
     assert "until another unit leads" in find_obstacle(facts(1, is_dying=True))
-    assert not find_obstacle(facts(1, is_dying=True, engine=EngineFacts()))
+    assert not find_obstacle(facts(1, is_dying=True, engine=make_engine()))
 
 
 def test_a_member_that_may_complete_the_quorum_from_a_new_address_keeps_its_data():

@@ -9,14 +9,9 @@ from ops import testing
 
 from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.disk import Disk
-from etcd_charm.cluster.facts import (
-    DataState,
-    EngineFacts,
-    Rebuild,
-    RebuildState,
-    Rotated,
-    Rotation,
-)
+from etcd_charm.cluster.facts import DataState, Rotated, Rotation
+from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
+from etcd_charm.cluster.operations.rebuild.state import Rebuild
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.status import describe, describe_app, describe_provider, list_notes
@@ -24,7 +19,7 @@ from etcd_charm.workload import member_metrics, moves
 from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.state import StateStore
-from tests.kit.charm_facts import change_facts
+from tests.kit.charm_facts import change_facts, make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, view
 from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.reconcile.test_event_matrix import PEERS, changed
@@ -48,7 +43,7 @@ def read_notes(known):
 def healthy(count: int, **engine):
     fields = {"is_running": True, "data": DataState.OURS, **engine}
     members = [member(number) for number in range(count)]
-    return facts(*range(1, count), engine=EngineFacts(**fields), view=view(*members))
+    return facts(*range(1, count), engine=make_engine(**fields), view=view(*members))
 
 
 @pytest.mark.parametrize(
@@ -171,7 +166,9 @@ def test_a_slow_disk_of_long_ago_is_not_said_of_an_idle_member(paths, monkeypatc
 
     def measure(now_s: int) -> int:
         monkeypatch.setattr("time.time", lambda: now_s)
-        return workload.inspect("", None).disk.sync_p99_ms
+        engine = workload.inspect("", None)
+        workload.record_samples(engine, None)
+        return engine.disk.sync_p99_ms
 
     assert [measure(1000), measure(1899), measure(1900)] == [995, 995, 0]
 
@@ -268,7 +265,7 @@ def test_a_learner_says_how_far_it_is():
 
 
 def test_storage_that_is_not_mounted_is_never_an_empty_member():
-    known = facts(engine=EngineFacts(data=DataState.UNMOUNTED))
+    known = facts(engine=make_engine(data=DataState.UNMOUNTED))
     plan = decide(known)
     assert "not mounted" in str(plan.blocked)
     assert plan.steps == ()
@@ -296,7 +293,7 @@ def test_the_last_leader_leaves_a_status_that_stays_true():
 
 
 def test_a_new_leader_that_has_met_no_member_says_nothing_for_the_application():
-    known = facts(1, engine=EngineFacts(), view=None, is_leader=True)
+    known = facts(1, engine=make_engine(), view=None, is_leader=True)
     strangers = dataclasses.replace(known, peers=())
     assert describe_app(strangers, decide(strangers)) is None
     assert describe(strangers, decide(strangers)).message.startswith(
@@ -307,7 +304,7 @@ def test_a_new_leader_that_has_met_no_member_says_nothing_for_the_application():
 
 def test_a_unit_that_waits_for_another_to_join_names_it():
     learner = member(2, name="", is_learner=True)
-    known = facts(1, 2, engine=EngineFacts(), view=view(member(1), learner))
+    known = facts(1, 2, engine=make_engine(), view=view(member(1), learner))
     text = "waiting for etcd/2 to finish joining"
     assert describe(known, decide(known)).message == text
     started = view(member(1), dataclasses.replace(learner, name="etcd2"))
@@ -345,11 +342,11 @@ def test_a_wrong_option_is_looked_at_again_without_a_hook_of_juju(bench):
 )
 def test_a_rebuild_that_failed_names_what_is_left_until_there_was_a_quorum(rebuilt, outlived, end):
     """At a later loss of the quorum, that restore would give up all writes since the snapshot."""
-    engine = EngineFacts(
+    engine = make_engine(
         is_running=True,
         data=DataState.OURS,
         rebuild_id="r1",
-        rebuild_state=RebuildState.FAILED,
+        rebuild_state=RebuildPhase.FAILED,
         outlived=outlived,
     )
     silent = member(1, is_reachable=False)
@@ -413,7 +410,7 @@ def test_the_last_message_of_a_program_is_whole(printed, shown):
 
 def test_a_member_that_does_not_start_says_why_beside_a_lost_quorum():
     why = "raftkvd does not start: unknown option"
-    engine = EngineFacts(is_running=True, is_ready=False, start_progress=why, data=DataState.OURS)
+    engine = make_engine(is_running=True, is_ready=False, start_progress=why, data=DataState.OURS)
     silent = (member(0, is_reachable=False), member(1, is_reachable=False))
     known = facts(1, 2, engine=engine, view=view(*silent, member(2), has_quorum=False))
     assert describe(known, decide(known)).message.endswith(f"no quorum; {why}")

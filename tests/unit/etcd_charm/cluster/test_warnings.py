@@ -14,6 +14,7 @@ from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.workload import space
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.state import StateStore
+from tests.kit.charm_facts import change_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, view
 from tests.unit.etcd_charm.reconcile.actions.test_actions import run_action
 from tests.unit.etcd_charm.workload.test_workload_files import paths
@@ -25,7 +26,7 @@ GIB = 1 << 30
 
 def three(**engine) -> Facts:
     known = facts(1, 2, is_leader=True, view=view(member(0), member(1), member(2)))
-    return replace(known, engine=replace(known.engine, **engine))
+    return replace(known, engine=change_engine(known.engine, **engine))
 
 
 def app_message(known: Facts) -> str:
@@ -116,7 +117,10 @@ def test_growth_is_a_trend_that_still_lasts(paths, monkeypatch):
     def measure(minute: int, size: int) -> int:
         monkeypatch.setattr("time.time", lambda: 10**9 + minute * 60)
         page = f"raftkv_live_data_bytes {size:e}\n".encode()
-        return space.measure(StateStore(paths.memory).space, page, "raftkv").growth_bytes_per_hour
+        part = StateStore(paths.memory).space
+        usage = space.measure(part.load(), page, "raftkv")
+        space.record(part, usage.live_bytes, 0, "raftkv")
+        return usage.growth_bytes_per_hour
 
     sizes = (100, 200, 300, 400, 500, 500)
     assert [measure(5 * n, size) for n, size in enumerate(sizes)] == [0, 0, 0, 1200, 1200, 0]

@@ -19,7 +19,8 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.disk import Disk
-from etcd_charm.cluster.facts import DataState, RebuildState
+from etcd_charm.cluster.facts import DataState
+from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
 from tests.unit.etcd_charm.reconcile.test_reconcile_hooks import (
     change,
     joining,
@@ -143,7 +144,7 @@ def restoring(bench) -> Case:
 
 def rebuilding(bench) -> Case:
     b, state = with_order(bench, "rebuild", {"id": "r1", "unit": ""})
-    b.engine.rebuild_id, b.engine.rebuild_state = "r1", RebuildState.STOPPED
+    b.engine.rebuild_id, b.engine.rebuild_state = "r1", RebuildPhase.STOPPED
     b.engine.is_running = False
     return b, state
 

@@ -49,12 +49,14 @@ def test_reading_changes_no_file_and_no_databag(deploy, monkeypatch):
             lost.unlink()
             before = read_everything(frame.charm, paths.root)
             assert observer.read_records(ISSUED).unrecorded_certificates
-            facts, samples = observer.read_facts(replace(observer.read_juju(), storage=paths.root))
-            samples |= observer.read_backups(facts)[1]
+            juju = replace(observer.read_juju(), storage=paths.root)
+            facts = observer.read_backups(observer.read_facts(juju))
             assert read_everything(frame.charm, paths.root) == before
-            assert {"sync_counts", "live_sizes", "last_known_endpoints", "bucket_asked"} < set(
-                samples
-            )
+        hook = frame.charm._reconciler.hook
+        hook.observe_backups(hook.observe(juju))
+        state = StateStore(paths.memory).load()
+        assert facts.engine.counters.sync_counts == state["sync_counts"] != ()
+        assert all(state[name] for name in ("live_sizes", "last_known_endpoints", "bucket_asked"))
 
 
 def test_one_hook_restores_all_lost_records_once_the_disk_has_room(deploy, monkeypatch):

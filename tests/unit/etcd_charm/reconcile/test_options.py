@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 import yaml
 
-from etcd_charm.cluster.facts import DataState, EngineFacts
+from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.members.membership import is_listening
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
@@ -16,7 +16,7 @@ from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.moves import FormerListeners
-from tests.kit.charm_facts import change_facts
+from tests.kit.charm_facts import change_engine, change_facts, make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, view
 from tests.unit.etcd_charm.workload.test_workload_files import (
     NOW,
@@ -138,13 +138,13 @@ def test_the_unit_file_waits_for_the_storage_and_bounds_memory(paths, authoritie
 
 def test_nobody_is_told_a_new_port_before_the_engine_listens_there():
     moved = "https://10.0.0.0:3380"
-    engine = EngineFacts(is_running=True, data=DataState.OURS, started_with="old")
+    engine = make_engine(is_running=True, data=DataState.OURS, started_with="old")
     known = facts(1, engine=engine, wanted="new", peer_url=moved, view=view(member(0), member(1)))
     peers = (dataclasses.replace(known.peers[0], reached=frozenset({moved})),)
     known = dataclasses.replace(known, peers=peers)
     assert not is_listening(known)
     assert not any(isinstance(step, UpdateMember) for step in decide(known).steps)
-    restarted = dataclasses.replace(engine, started_with="new")
+    restarted = change_engine(engine, started_with="new")
     known = dataclasses.replace(known, engine=restarted)
     assert decide(known).steps == (UpdateMember(member(0).member_id, moved),)
 

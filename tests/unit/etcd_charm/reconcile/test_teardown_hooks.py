@@ -8,8 +8,9 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.disk import Disk
-from etcd_charm.cluster.facts import DataState, RestoreState
+from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.members.leaving import LEAVE_TRIES, SUCCESSOR_TRIES
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
 from etcd_charm.workload.engines.interface import RestoreOptions
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.reconcile.relations.test_client_relations import Requirer, relate
@@ -110,7 +111,7 @@ def test_a_leaver_finishes_its_restore_between_two_tries_of_the_hook(bench):
     state = change(state, relations={dataclasses.replace(relation, local_app_data=bag)})
     nowhere = Path("/nonexistent")
     b.engine.restored.append(RestoreOptions("r1", "new", nowhere, nowhere, keeps_backup=False))
-    b.engine.restore_state = RestoreState.RESTORED
+    b.engine.restore_state = RestorePhase.RESTORED
     with pytest.raises(testing.errors.UncaughtCharmError, match="CannotLeave"):
         b.run(b.context.on.stop(), state)
     assert b.engine.wakes[-1][0] == 1

@@ -97,4 +97,4 @@ def test_an_attached_compiled_bundle_ignores_the_option_and_never_falls_back(pat
         bundle.add(tmp_path / "compiled", "wheels")
     supplies = Supplies("etcd", {"raftkv": tmp_path / "bundle"}, allows_compiled=False)
     assert RaftkvEngine(paths).install(supplies) == "3"
-    assert not compiled.fall_back(paths, Builds(paths.engines), "fails")
+    assert not compiled.can_fall_back(Builds(paths.engines))

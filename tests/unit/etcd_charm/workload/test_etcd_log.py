@@ -5,15 +5,17 @@ import dataclasses
 import pytest
 from crc32c import crc32c
 
-from etcd_charm.cluster.facts import EngineFacts, LogPosition, Rebuild
-from etcd_charm.cluster.members.rebuild import decide_outcome
+from etcd_charm.cluster.operations.rebuild.decisions import decide_outcome
+from etcd_charm.cluster.operations.rebuild.state import LogPosition, Phase, Rebuild
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import ForceAlone
+from etcd_charm.reconcile.relations.operations import decode_rebuild_step
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.etcd_log import TERM_LEAP
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
 from etcdwire.protobuf import encode_varint
+from tests.kit.charm_facts import make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts
 from tests.unit.etcd_charm.workload.test_machine_steps import machine
 from tests.unit.etcd_charm.workload.test_workload_files import authorities, paths
@@ -155,11 +157,22 @@ def test_the_log_is_seen_to_before_a_forced_start_and_never_beside_the_engine(
 
 @pytest.mark.parametrize(("other", "survivor"), [("1 90", 1), ("1 70", 0), ("3 90", 0)])
 def test_a_position_that_an_earlier_charm_shows_counts_by_its_index(other, survivor):
-    engine = EngineFacts(rebuild_id="r1", position=LogPosition(4, 80), data=facts().engine.data)
+    engine = make_engine(
+        rebuild_id="r1",
+        rebuild_state=Phase.STOPPED,
+        position=LogPosition(4, 80),
+        data=facts().engine.data,
+    )
     known = facts(
         1, is_leader=True, rebuild=Rebuild("r1"), engine=engine, settings=Settings(engine="etcd")
     )
-    peers = (dataclasses.replace(known.peers[0], rebuild_step=f"r1 stopped {other}"),)
+    peers = (
+        dataclasses.replace(
+            known.peers[0],
+            rebuild_step=decode_rebuild_step({"rebuild-step": f"r1 stopped {other}"}),
+        ),
+    )
     assert (
-        decide_outcome(dataclasses.replace(known, peers=peers)).rebuild.unit == f"etcd/{survivor}"
+        decide_outcome(dataclasses.replace(known, peers=peers), Rebuild("r1")).rebuild.unit
+        == f"etcd/{survivor}"
     )

@@ -14,7 +14,8 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import DataState, RestoreState
+from etcd_charm.cluster.facts import DataState
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
 from etcd_charm.cluster.steps import RestartMember, StartMember, SwapRestored
 from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.backups.restoring import name_fresh
@@ -243,15 +244,13 @@ def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path
     machine.fill()
     memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
     (tmp_path / "file").touch()
-    order = RestoreProgress(
-        "r1", "new", "token", "prepared", f"{tmp_path}/file", keeps_backup=True
-    )
+    order = RestoreProgress("r1", "new", "token", "ready", f"{tmp_path}/file", keeps_backup=True)
     memory.storage.change(restore=order)
     name_fresh(home, "r1").mkdir()
     machine.workload.execute(SwapRestored("r1"), None)
     report = machine.parts.snapshots.read_restore()
-    assert report.state is RestoreState.FAILED
-    assert "the present data cannot be archived in" in report.problem
+    assert report.progress.phase is RestorePhase.FAILED
+    assert "the present data cannot be archived in" in report.progress.problem
     machine.workload.execute(StartMember(), None)
     assert machine.told == ["stop", "start"]
     assert machine.data.read_state("token", None) is DataState.OURS
@@ -262,7 +261,7 @@ def test_a_disk_that_became_full_begins_no_swap(machine, monkeypatch):
     machine.fill()
     memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
     memory.storage.change(
-        restore=RestoreProgress("r1", "new", "token", "prepared", "", keeps_backup=False)
+        restore=RestoreProgress("r1", "new", "token", "ready", "", keeps_backup=False)
     )
     name_fresh(home, "r1").mkdir()
 
@@ -274,8 +273,8 @@ def test_a_disk_that_became_full_begins_no_swap(machine, monkeypatch):
     monkeypatch.setattr(os, "mkdir", refuse)
     machine.workload.execute(SwapRestored("r1"), None)
     report = machine.parts.snapshots.read_restore()
-    assert report.state is RestoreState.FAILED
-    assert "No space left on device" in report.problem
+    assert report.progress.phase is RestorePhase.FAILED
+    assert "No space left on device" in report.progress.problem
     assert not name_fresh(home, "r1").exists()
     assert machine.data.read_state("token", None) is DataState.OURS
     assert (machine.paths.data.resolve() / "wal").read_bytes() == b"log"

@@ -11,7 +11,8 @@ from types import SimpleNamespace
 import pytest
 
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import DataState, MemberId, RestoreState
+from etcd_charm.cluster.facts import DataState, MemberId
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
 from etcd_charm.cluster.steps import (
     EndLostRestore,
     ForceAlone,
@@ -25,7 +26,7 @@ from etcd_charm.cluster.steps import (
 from etcd_charm.workload import cluster_view, executor
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import restoring, v2_keys
-from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
+from etcd_charm.workload.backups.restoring import name_fresh, read_progress
 from etcd_charm.workload.engines.interface import Proof, RestoreOptions
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.local import open_workload
@@ -281,19 +282,19 @@ def test_only_an_own_copy_is_deleted_from_storage_before_a_second_try(machine, t
 
 
 def test_a_restore_has_swapped_from_its_swap_to_its_end():
-    order = RestoreProgress("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
+    order = RestoreProgress("r1", "new", "token", "ready", "/nowhere", keeps_backup=False)
     shown = [
-        has_swapped(replace(order, state=state, former=former))
+        read_progress(replace(order, state=state, former=former)).phase
         for state, former in (("ready", ""), ("ready", "/aside"), ("restored", "/aside"))
     ]
-    assert shown == [False, True, False]
-    assert not has_swapped(None)
+    assert shown == [RestorePhase.READY, RestorePhase.SWAPPED, RestorePhase.RESTORED]
+    assert read_progress(None).phase is None
 
 
 def test_the_former_data_comes_back_when_the_restored_data_does_not_serve(machine):
     machine.fill()
     memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
-    order = RestoreProgress("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
+    order = RestoreProgress("r1", "new", "token", "ready", "/nowhere", keeps_backup=False)
     memory.storage.change(restore=order)
     fresh: Path = name_fresh(home, "r1")
     fresh.mkdir()
@@ -303,7 +304,10 @@ def test_the_former_data_comes_back_when_the_restored_data_does_not_serve(machin
     assert (machine.paths.data.resolve() / "wal").read_bytes() == b"log"
     assert machine.data.read_state("token", None) is DataState.OURS
     assert (home / "failed-r1/wal").read_bytes() == b"torn"
-    assert machine.parts.snapshots.read_restore().problem == "the restored data does not start"
+    assert (
+        machine.parts.snapshots.read_restore().progress.problem
+        == "the restored data does not start"
+    )
     machine.starts = True
     machine.told.clear()
     machine.workload.execute(StartMember(), None)
@@ -328,10 +332,10 @@ def test_a_swap_that_juju_has_no_record_of_ends_on_the_data_in_place(
         machine.data.mark(home, "new")
     order = RestoreProgress("r1", "new", "token", state, "/nowhere", keeps_backup=False)
     memory.storage.change(restore=replace(order, former=str(aside)))
-    assert not machine.workload.inspect("new", None).is_swap_unrecorded
-    assert machine.workload.inspect("token", None).is_swap_unrecorded
+    assert not machine.workload.inspect("new", None).restore.is_unrecorded
+    assert machine.workload.inspect("token", None).restore.is_unrecorded
     machine.workload.execute(EndLostRestore(), None)
-    assert not machine.workload.inspect("token", None).is_swap_unrecorded
+    assert not machine.workload.inspect("token", None).restore.is_unrecorded
     assert (machine.paths.data / "wal").read_bytes() == kept
     restoring.demand_idle(memory.storage.load().restore)
     memory.storage.change(restore=None)  # as by the next restore
@@ -357,7 +361,7 @@ def test_keys_of_v2_that_are_not_served_keep_no_later_restore_from_beginning(
         options = RestoreOptions(name, f"token-{name}", source, tmp_path, keeps_backup=False)
         restoring.prepare_restore(workload.machine, workload._wanted, None, options)
         workload.execute(SwapRestored(name), None)
-        assert machine.parts.snapshots.read_restore().state is RestoreState.RESTORED
+        assert machine.parts.snapshots.read_restore().progress.phase is RestorePhase.RESTORED
         assert (home / f"restored-{name}.v2.json").read_text() == "{}"
 
 
@@ -384,9 +388,9 @@ def test_keys_of_v2_that_an_earlier_charm_has_prepared_are_written_after_the_swa
     for _ in range(restoring.START_TRIES):
         with suppress(Retry):
             machine.workload.execute(SwapRestored("r1"), None)
-        if machine.parts.snapshots.read_restore().state is not RestoreState.READY:
+        if machine.parts.snapshots.read_restore().progress.phase is not RestorePhase.SWAPPED:
             break
-    assert machine.parts.snapshots.read_restore().state is RestoreState.RESTORED
+    assert machine.parts.snapshots.read_restore().progress.phase is RestorePhase.RESTORED
     assert len(written) == min(refusals + 1, restoring.START_TRIES)
     assert (home / "restored-r1.v2.json").exists() == (refusals == 99)
 

@@ -14,6 +14,7 @@ from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine import host, listeners
 from etcd_charm.workload.machine.state import AddressState
 from etcd_charm.workload.moves import find_clash
+from tests.kit.charm_facts import make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import member, view
 from tests.unit.etcd_charm.workload.test_machine_steps import authorities, machine, paths
 from tests.unit.etcd_charm.workload.test_workload_files import make_wanted
@@ -48,6 +49,12 @@ def describe(authorities, address, port, **settings):
     return replace(wanted, addresses=addresses, peer_url=f"https://{address}:{port}")
 
 
+def observe(workload):
+    seen = workload.probe_cluster("https://10.0.0.1:2379", {})
+    workload.record_samples(make_engine(), seen)
+    return seen
+
+
 def read_listeners(machine, plane):
     config = yaml.safe_load(machine.paths.config.read_text())
     return {urlsplit(url).netloc for url in config[f"listen-{plane}-urls"].split(",")}
@@ -62,12 +69,12 @@ def test_an_engine_listens_where_the_member_list_has_it_until_that_is_changed(
     workload = moving.workload
     for address, port in (PLACES[0], *moves):
         workload.prepare(describe(authorities, address, port, bind_to_all_interfaces=False), None)
-        workload.probe_cluster("https://10.0.0.1:2379", {})
+        observe(workload)
         if start is not None:
             workload.execute(start, None)
         assert read_listeners(moving, "peer") == {"10.0.0.1:2380", f"{address}:{port}"}
     moving.listed = f"https://{address}:{port}"
-    workload.probe_cluster("https://10.0.0.1:2379", {})
+    observe(workload)
     workload.prepare(describe(authorities, address, port, bind_to_all_interfaces=False), None)
     assert read_listeners(moving, "peer") == {f"{address}:{port}"}
 
@@ -82,12 +89,12 @@ def test_a_member_listens_at_its_new_port_from_its_restart_on(moving, authoritie
     assert read_listeners(moving, "client") == {"0.0.0.0:2379"}
     workload.execute(RestartMember("c2"), None)
     assert read_listeners(moving, "client") == {"0.0.0.0:2379", "0.0.0.0:4379"}
-    workload.probe_cluster("https://10.0.0.1:2379", {})
+    observe(workload)
     assert moving.asked[:2] == ["https://10.0.0.1:2379", "https://10.0.0.1:4379"]
 
 
 def test_the_cluster_is_known_by_its_last_id_and_by_the_members_of_other_units(moving):
-    seen = moving.workload.probe_cluster("https://10.0.0.1:2379", {})
+    seen = observe(moving.workload)
     moving.workload.probe_cluster("", {"http://10.0.0.7:2379": 77})
     assert moving.marks.ids == {seen.cluster_id, 77}
 

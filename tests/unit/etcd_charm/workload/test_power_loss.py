@@ -12,7 +12,9 @@ from unittest import mock
 
 import pytest
 
-from etcd_charm.cluster.facts import DataState, LogPosition, RestoreState
+from etcd_charm.cluster.facts import DataState
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
 from etcd_charm.cluster.steps import (
     GiveUpRestore,
     RestartMember,
@@ -166,9 +168,9 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
         machine.starts = serves
         is_finished = interrupt(machine, SwapRestored("r1"), after)
         machine.workload.execute(then, None)
-        state = machine.parts.snapshots.read_restore().state
-        assert state in (RestoreState.RESTORED, RestoreState.FAILED), after
-        is_restored = state is RestoreState.RESTORED
+        state = machine.parts.snapshots.read_restore().progress.phase
+        assert state in (RestorePhase.RESTORED, RestorePhase.FAILED), after
+        is_restored = state is RestorePhase.RESTORED
         assert read_log(machine) == (b"restored" if is_restored else b"log"), after
         assert machine.data.read_state("token", None) is DataState.OURS
         assert not fresh.exists(), "it would take the room of the data"

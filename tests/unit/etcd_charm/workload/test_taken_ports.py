@@ -7,7 +7,7 @@ import time
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, EngineFacts
+from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.status import describe
@@ -16,6 +16,7 @@ from etcd_charm.workload.engines.interface import Addresses
 from etcd_charm.workload.engines.service import Service
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.listeners import find_taken
+from tests.kit.charm_facts import make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, view
 from tests.unit.etcd_charm.reconcile.test_reconcile_hooks import change
 from tests.unit.etcd_charm.workload.test_workload_files import paths
@@ -156,7 +157,7 @@ def test_no_hook_waits_for_an_engine_that_has_ended(monkeypatch, job, is_ready):
 
 def test_the_status_of_its_unit_has_the_reason():
     silent = member(0, is_reachable=False)
-    engine = EngineFacts(is_running=True, data=DataState.OURS, start_progress="no port")
+    engine = make_engine(is_running=True, data=DataState.OURS, start_progress="no port")
     known = facts(1, 2, view=view(silent, member(1), member(2)), engine=engine)
     assert describe(known, decide(known)).message.startswith(
         "no port; cluster is degraded: 2 of 3"

@@ -12,8 +12,8 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.interfaces.buckets import TERMS
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
 from etcd_charm.workload.backups import archive_service as service
 from etcd_charm.workload.backups.room import MEMBER_BYTES, open_sparing
 from etcd_charm.workload.backups.snapshots import pack_snapshot

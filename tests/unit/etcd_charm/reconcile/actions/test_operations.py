@@ -9,7 +9,9 @@ from ops import testing
 
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import DataState, LogPosition, MemberId, RebuildState, StandbyView
+from etcd_charm.cluster.facts import DataState, MemberId, StandbyView
+from etcd_charm.cluster.operations.rebuild.state import LogPosition
+from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
 from etcd_charm.cluster.steps import ForceAlone, StopForRebuild, StopMember
 from etcd_charm.reconcile.relations import bags
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
@@ -530,7 +532,7 @@ def test_the_highest_term_and_then_index_goes_on_alone(bench):
     assert peer_bag(state)["rebuild-step"] == f"{rebuild_id} rebuilt 3 40"
     state = b.run(b.context.on.update_status(), state)
     assert "rebuild" not in app_bag(state)
-    assert b.engine.rebuild_state is RebuildState.REBUILT
+    assert b.engine.rebuild_state is RebuildPhase.REBUILT
 
 
 @pytest.mark.parametrize("data", [DataState.FOREIGN, DataState.DAMAGED])

@@ -9,17 +9,11 @@ from ops import testing
 
 from etcd_charm.cluster.conditions import Code, Level
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import (
-    Claim,
-    DataState,
-    EngineFacts,
-    PeerUnit,
-    Restore,
-    RestoreState,
-    UnitName,
-)
+from etcd_charm.cluster.facts import Claim, DataState, EngineFacts, PeerUnit, UnitName
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
-from etcd_charm.cluster.members.restore import GATHER_S, describe_step
+from etcd_charm.cluster.operations.restore.decisions import GATHER_S, publish_step
+from etcd_charm.cluster.operations.restore.state import Phase as RestorePhase
+from etcd_charm.cluster.operations.restore.state import Restore
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import (
@@ -29,8 +23,8 @@ from etcd_charm.cluster.steps import (
     SwapRestored,
     WokenBy,
 )
-from etcd_charm.reconcile.relations import bags
-from tests.kit.charm_facts import change_facts
+from etcd_charm.reconcile.relations import operations
+from tests.kit.charm_facts import change_engine, change_facts, make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import ME, dying, facts
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.reconcile.actions.test_actions import run_action
@@ -40,8 +34,16 @@ ORDER = Restore("r1", ME, "new-token")
 ELSEWHERE = Restore("r1", UnitName("etcd/1"), "new-token")
 
 
+def parse_step(text):
+    return operations.decode_restore_step({"restore-step": text})
+
+
+def describe_step(known):
+    return operations.encode_restore_step(publish_step(known))["restore-step"]
+
+
 def running() -> EngineFacts:
-    return EngineFacts(is_running=True, data=DataState.OURS)
+    return make_engine(is_running=True, data=DataState.OURS)
 
 
 @pytest.fixture
@@ -120,7 +122,7 @@ def test_a_damaged_snapshot_stops_nothing(bench, source):
 
 def test_new_data_that_does_not_serve_is_said_and_the_former_is_back(bench, source):
     b = bench()
-    b.engine.restore_ends = RestoreState.FAILED
+    b.engine.restore_ends = RestorePhase.FAILED
     with pytest.raises(testing.ActionFailed, match="former data is back"):
         run_action(b, "restore", with_snapshot(b.found(), source))
 
@@ -180,22 +182,22 @@ def test_the_others_stop_and_show_it():
     known = facts(1, engine=running(), restore=ELSEWHERE)
     assert decide(known).steps == (StopMember(),)
     assert describe_step(known) == ""
-    stopped = dataclasses.replace(known, engine=EngineFacts(data=DataState.OURS))
+    stopped = dataclasses.replace(known, engine=make_engine(data=DataState.OURS))
     assert decide(stopped).steps == (StopMember(),), "its machine would start it at boot"
-    assert decide(change_facts(stopped, restore_step="r1 stopped")).steps == ()
+    assert decide(change_facts(stopped, restore_step=parse_step("r1 stopped"))).steps == ()
     assert describe_step(stopped) == "r1 stopped"
     report = describe(stopped, decide(stopped))
     assert report.level is Level.MAINTENANCE
 
 
 def test_a_stop_for_another_restore_does_not_count():
-    engine = EngineFacts(
+    engine = make_engine(
         is_running=True,
         data=DataState.OURS,
         restore_id="r1",
-        restore_state=RestoreState.READY,
+        restore_state=RestorePhase.READY,
     )
-    peer = PeerUnit(UnitName("etcd/1"), restore_step="r0 stopped")
+    peer = PeerUnit(UnitName("etcd/1"), restore_step=parse_step("r0 stopped"))
     known = facts(1, engine=engine, restore=ORDER, peers=(peer,))
     assert decide(known).steps == ()
 
@@ -209,7 +211,7 @@ def test_a_machine_that_knows_nothing_of_its_restore_gives_it_up():
 
 
 def test_the_leader_records_the_outcome_that_the_restorer_shows():
-    peer = PeerUnit(UnitName("etcd/1"), restore_step="r1 restored")
+    peer = PeerUnit(UnitName("etcd/1"), restore_step=parse_step("r1 restored"))
     known = facts(1, restore=ELSEWHERE, peers=(peer,), is_leader=True)
     app = decide(known).app
     assert app.claim == Claim(UnitName("etcd/1"), "new-token")
@@ -230,14 +232,16 @@ def test_members_serve_until_all_units_have_heard_of_the_restore():
     known = facts(1, 2, engine=running(), restore=elsewhere)
     assert decide(known).steps == ()
     assert describe_step(known) == "r1 gathered"
-    restorer = PeerUnit(elsewhere.unit, restore_step="r1 stop")
+    restorer = PeerUnit(elsewhere.unit, restore_step=parse_step("r1 stop"))
     assert decide(dataclasses.replace(known, peers=(restorer,))).steps == (StopMember(),)
 
 
 def test_the_restorer_asks_for_the_stop_when_all_have_gathered():
-    engine = dataclasses.replace(running(), restore_id="r1", restore_state=RestoreState.READY)
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.READY)
     order = dataclasses.replace(ORDER, gathers=True)
-    shown = [PeerUnit(UnitName(f"etcd/{n}"), restore_step="r1 gathered") for n in (1, 2)]
+    shown = [
+        PeerUnit(UnitName(f"etcd/{n}"), restore_step=parse_step("r1 gathered")) for n in (1, 2)
+    ]
     known = facts(1, 2, engine=engine, restore=order, peers=tuple(shown[:1]))
     assert describe_step(known) == "r1 ready"
     known = dataclasses.replace(known, peers=tuple(shown))
@@ -255,9 +259,12 @@ def test_the_restorer_asks_for_the_stop_when_all_have_gathered():
 )
 def test_a_restore_that_could_not_begin_in_time_never_begins(others, missing):
     """The cluster serves until then: what is written meanwhile would be lost hours later."""
-    engine = dataclasses.replace(running(), restore_id="r1", restore_state=RestoreState.READY)
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.READY)
     order = dataclasses.replace(ORDER, gathers=True, ordered_s=1000)
-    shown = (PeerUnit(UnitName(f"etcd/{n}"), restore_step=f"r1 {s}") for n, s in others.items())
+    shown = (
+        PeerUnit(UnitName(f"etcd/{n}"), restore_step=parse_step(f"r1 {s}"))
+        for n, s in others.items()
+    )
     known = facts(1, 2, engine=engine, restore=order, peers=tuple(shown))
     late = dataclasses.replace(known, now_s=1000 + GATHER_S)
     reason = f"{missing} did not take part within 15 minutes"
@@ -266,7 +273,7 @@ def test_a_restore_that_could_not_begin_in_time_never_begins(others, missing):
     set_back = dataclasses.replace(known, now_s=1000 - GATHER_S)  # the clock was wrong before
     clock = "the clock of etcd/0 was set back meanwhile"
     assert decide(set_back).steps == (GiveUpRestore("r1", clock),)
-    failed = dataclasses.replace(engine, restore_state=RestoreState.FAILED, restore_problem=reason)
+    failed = change_engine(engine, restore_state=RestorePhase.FAILED, restore_problem=reason)
     told = decide(dataclasses.replace(late, engine=failed, is_leader=True)).app
     assert told == AppWrites(ends_restore=True, restore_failure=reason)
 
@@ -274,9 +281,11 @@ def test_a_restore_that_could_not_begin_in_time_never_begins(others, missing):
 @pytest.mark.parametrize("others", [(), (1,)])
 def test_nobody_knows_when_the_last_member_stopped(others):
     """The simulation found writes that were made long after the order, by a quorum that stopped late."""
-    engine = dataclasses.replace(running(), restore_id="r1", restore_state=RestoreState.READY)
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.READY)
     order = dataclasses.replace(ORDER, gathers=True, ordered_s=1000)
-    peers = tuple(PeerUnit(UnitName(f"etcd/{n}"), restore_step="r1 stopped") for n in others)
+    peers = tuple(
+        PeerUnit(UnitName(f"etcd/{n}"), restore_step=parse_step("r1 stopped")) for n in others
+    )
     known = facts(*others, engine=engine, restore=order, peers=peers, now_s=1000)
     assert decide(known).steps == (SwapRestored("r1"),)
     late = dataclasses.replace(known, now_s=1000 + GATHER_S)
@@ -287,23 +296,24 @@ def test_nobody_knows_when_the_last_member_stopped(others):
 @pytest.mark.parametrize("called", [True, False])
 def test_nobody_waits_stopped_for_a_unit_that_was_added_since(called):
     """Its machine may take minutes, and it reads of the restore before it could join."""
-    engine = dataclasses.replace(running(), restore_id="r1", restore_state=RestoreState.READY)
-    peers = (PeerUnit(UnitName("etcd/1"), restore_step="r1 stopped"), PeerUnit(UnitName("etcd/2")))
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.READY)
+    peers = (
+        PeerUnit(UnitName("etcd/1"), restore_step=parse_step("r1 stopped")),
+        PeerUnit(UnitName("etcd/2")),
+    )
     known = facts(
         *(1, 2),
         engine=engine,
         restore=dataclasses.replace(ORDER, gathers=True),
         peers=peers,
-        restore_step="r1 stop" if called else "r1 ready",
+        restore_step=parse_step("r1 stop" if called else "r1 ready"),
     )
     assert decide(known).steps == ((SwapRestored("r1"),) if called else ())
     assert describe_step(known) == ("r1 stop" if called else "r1 ready")
 
 
 def test_restored_data_that_is_still_being_read_waits_for_nobody():
-    engine = dataclasses.replace(
-        running(), restore_id="r1", restore_state=RestoreState.READY, has_swapped=True
-    )
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.SWAPPED)
     order = dataclasses.replace(ORDER, gathers=True, ordered_s=1000)
     known = facts(1, engine=engine, restore=order, now_s=1000 + GATHER_S)
     assert decide(known).steps == (SwapRestored("r1"),)
@@ -359,13 +369,13 @@ def test_a_restore_elsewhere_is_asked_to_end_once_it_may_have_swapped(bench):
     b.engine.is_running = False
     after = b.run(b.context.on.action("restore", params={"cancel": True}), state)
     assert "juju remove-unit --force etcd/1" in b.context.action_results["output"]
-    asked = bags.decode_restore(app_bag(after))
+    asked = operations.decode_restore(app_bag(after))
     assert asked is not None
     assert asked.is_cancelled
-    engine = dataclasses.replace(running(), restore_id="r1", restore_state=RestoreState.READY)
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.READY)
     plan = decide(facts(engine=engine, restore=dataclasses.replace(asked, unit=ME)))
     assert plan.steps == (GiveUpRestore("r1", "it was cancelled"),)
-    peer = PeerUnit(UnitName("etcd/1"), restore_step="r1 failed")
+    peer = PeerUnit(UnitName("etcd/1"), restore_step=parse_step("r1 failed"))
     known = facts(engine=running(), restore=asked, is_leader=True, peers=(peer,))
     known = dataclasses.replace(known, units_known=frozenset({ME, peer.unit}))
     assert decide(known).app == AppWrites(ends_restore=True)
@@ -395,7 +405,7 @@ def test_a_dying_leader_leaves_a_restore_elsewhere_to_the_next_leader():
 
 
 def test_a_leaver_that_has_not_swapped_gives_its_restore_up():
-    engine = dataclasses.replace(running(), restore_id="r1", restore_state=RestoreState.READY)
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.READY)
     known = dying(1, engine=engine, restore=ORDER, is_leader=True)
     reason = "etcd/0 was removed before it restored"
     assert decide(known).steps == (GiveUpRestore(ORDER.restore_id, reason),)
@@ -403,7 +413,7 @@ def test_a_leaver_that_has_not_swapped_gives_its_restore_up():
 
 
 def test_a_leaver_that_leads_records_its_own_restore():
-    engine = dataclasses.replace(running(), restore_id="r1", restore_state=RestoreState.RESTORED)
+    engine = change_engine(running(), restore_id="r1", restore_state=RestorePhase.RESTORED)
     known = dying(1, engine=engine, restore=ORDER, is_leader=True)
     assert decide_leave(known).farewell is Farewell.TAKE_PART
     assert decide(known).app.claim.token == ORDER.token
@@ -412,8 +422,8 @@ def test_a_leaver_that_leads_records_its_own_restore():
 @pytest.mark.parametrize(("state", "token"), [("restored", ELSEWHERE.token), ("failed", None)])
 def test_the_leader_asks_a_restorer_that_leaves(state, token):
     """Its peers may have read an older databag: only its last word counts."""
-    stale = PeerUnit(ELSEWHERE.unit, restore_step=f"{ELSEWHERE.restore_id} ready")
-    leaver = dataclasses.replace(stale, restore_step=f"{ELSEWHERE.restore_id} {state}")
+    stale = PeerUnit(ELSEWHERE.unit, restore_step=parse_step(f"{ELSEWHERE.restore_id} ready"))
+    leaver = dataclasses.replace(stale, restore_step=parse_step(f"{ELSEWHERE.restore_id} {state}"))
     known = facts(1, engine=running(), restore=ELSEWHERE, is_leader=True)
     known = dataclasses.replace(known, units_alive=frozenset({known.unit}), peers=(stale,))
     assert decide(known).app == AppWrites()
@@ -424,12 +434,12 @@ def test_the_leader_asks_a_restorer_that_leaves(state, token):
 
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_paused_restorer_gives_up_before_the_others_stop(is_running):
-    engine = EngineFacts(
+    engine = make_engine(
         is_running=is_running,
         data=DataState.OURS,
         is_paused=True,
         restore_id="r1",
-        restore_state=RestoreState.READY,
+        restore_state=RestorePhase.READY,
     )
     plan = decide(facts(1, 2, restore=ORDER, engine=engine))
     stop = (StopMember(),) if is_running else ()
@@ -442,9 +452,11 @@ def test_a_paused_restorer_gives_up_before_the_others_stop(is_running):
 )
 def test_a_paused_leader_records_how_a_restore_ended(state, claim):
     """All others wait for that, most of them stopped."""
-    engine = EngineFacts(data=DataState.OURS, is_paused=True)
+    engine = make_engine(data=DataState.OURS, is_paused=True)
     known = facts(1, 2, restore=ELSEWHERE, engine=engine, is_leader=True)
-    peers = tuple(dataclasses.replace(peer, restore_step=f"r1 {state}") for peer in known.peers)
+    peers = tuple(
+        dataclasses.replace(peer, restore_step=parse_step(f"r1 {state}")) for peer in known.peers
+    )
     plan = decide(dataclasses.replace(known, peers=peers))
     assert plan.app.ends_restore
     assert plan.app.claim == claim
@@ -469,8 +481,9 @@ def test_a_restore_is_not_cancelled_while_its_data_is_being_read(bench, source, 
     state = with_snapshot(b.found(), source)
     state = b.run(b.context.on.action("restore", params={}), state)
     order = {**json.loads(app_bag(state)["restore"]), "unit": restorer}
-    b.engine.has_swapped = restorer == "etcd/0"
-    step = "stopped" if b.engine.has_swapped else "swapped"
+    step = "stopped" if restorer == "etcd/0" else "swapped"
+    if restorer == "etcd/0":
+        b.engine.restore_state = RestorePhase.SWAPPED
     peers = with_peers(state, {1: {"restore-step": f"{order['id']} {step}"}})
     state = with_app(change(state, relations=peers), restore=json.dumps(order))
     with pytest.raises(testing.ActionFailed, match=f"{restorer} is starting on the restored"):

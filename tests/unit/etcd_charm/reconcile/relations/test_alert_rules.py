@@ -19,6 +19,7 @@ BEYOND = {
     "etcd_debugging_server_alarms",
     "raftkv_build_info",
     "raftkv_live_data_bytes",
+    "raftkv_log_sync_stalled",
     "raftkv_cluster_level",  # tells the engines apart
 }
 

@@ -48,7 +48,7 @@ from etcd_charm.workload.certificates import (
 )
 from etcd_charm.workload.key_files import KeyFiles
 from raftkv.server.trust.revocation import load
-from tests.kit.charm_facts import change_facts
+from tests.kit.charm_facts import change_facts, make_engine
 from tests.unit.etcd_charm.cluster.test_decisions import facts, member, view
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.workload.test_workload_files import NOW, authorities, make_wanted, paths
@@ -62,7 +62,7 @@ TRUST = Rotation("r1", "peer", "trust")
 
 def running(**changes) -> EngineFacts:
     fields = {"is_running": True, "data": DataState.OURS, "started_with": "new"}
-    return EngineFacts(**{**fields, **changes})
+    return make_engine(**{**fields, **changes})
 
 
 def test_a_unit_shows_a_phase_only_when_its_engine_follows_it():
