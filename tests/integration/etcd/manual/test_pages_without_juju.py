@@ -70,6 +70,7 @@ def wait_serving(shell: Shell, flags: str = "") -> None:
 
 
 def test_readme(folder):
+    (folder / "venv").symlink_to(ROOT / ".venv")
     with open_network() as network:
         shell = Shell(folder, {}, network)
         page = Page("README.md", shell)
