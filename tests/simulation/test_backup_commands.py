@@ -23,8 +23,9 @@ def test_the_latest_state_has_every_archived_write(seed):
     play(steps, **options)
 
 
-@pytest.mark.parametrize("seed", list_seeds(50 * SWEEP))
+@pytest.mark.parametrize("seed", sorted({*list_seeds(50 * SWEEP), 335}))
 def test_it_does_even_if_every_snapshot_begins_a_history(seed, monkeypatch):
+    """335: an earlier history had lost changes with higher revisions than the cluster's own."""
     monkeypatch.setattr(forks, "is_fork", lambda *_, **__: True)
     steps, options = draw_story(seed)
     play(steps, **options)

@@ -41,13 +41,17 @@ class Account:
         self._points = reader.branch_points
 
     def extend(self) -> Restorable:
-        """Return the state with all changes that are shown to continue it."""
+        """Return the state with all changes that are shown to continue it.
+
+        The latest history lends first, because an earlier one may hold changes that were lost.
+        """
         found = self._found
-        lenders = [one for one in self._histories if self._may_lend(one)]
+        lenders = [one for one in reversed(self._histories) if self._may_lend(one)]
         while longer := next(filter(None, (self._borrow(found, one) for one in lenders)), None):
             found = longer
         guessed = (one for one in lenders if self._is_guess(one))
-        return replace(found, merged=found.merged.union(guessed))
+        forked = (one for one in self._histories[self._at + 1 :] if self._contradicts(found, one))
+        return replace(found, merged=found.merged.union(guessed).difference(forked))
 
     def list_unaccounted(
         self, found: Restorable, continued: Sequence[Restorable]
@@ -82,6 +86,19 @@ class Account:
         """Whether nothing but guesses separate a history from the state's."""
         begun = self._list_between(history)[1:]
         return all(self._points.starts.get(one, Start(0)).is_guess for one in begun)
+
+    def _contradicts(self, found: Restorable, history: str) -> bool:
+        """Whether a history ends with a revision that the state's changes have with other rows."""
+        segments = self._folders.get(history, {})
+        end = find_end(segments)
+        own = next((found.segments[one] for one in found.chain if one.first <= end <= one.last), "")
+        if not own or own in segments.values():
+            return False
+        other = next(name for span, name in segments.items() if span.last == end)
+        first, second = self._reader.read_segment(own), self._reader.read_segment(other)
+        with suppress(SegmentError):
+            return not (first and second and first.follows(second))
+        return True
 
     def _borrow(self, found: Restorable, history: str) -> Restorable | None:
         segments = self._folders.get(history, {})
