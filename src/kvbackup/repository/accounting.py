@@ -91,7 +91,9 @@ class Account:
         """Whether a history ends with a revision that the state's changes have with other rows."""
         segments = self._folders.get(history, {})
         end = find_end(segments)
-        own = next((found.segments[one] for one in found.chain if one.first <= end <= one.last), "")
+        own = next(
+            (found.segments[one] for one in found.chain if one.first <= end <= one.last), ""
+        )
         if not own or own in segments.values():
             return False
         other = next(name for span, name in segments.items() if span.last == end)

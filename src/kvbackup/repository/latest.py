@@ -36,9 +36,9 @@ def choose_latest(
     for history in _list_later(chosen):
         if chosen.order.ends[history]:
             raise BackupError(
-                f"the current history's changes, in {repository.terms.root}{repository.folder}/"
-                f"{layout.CHANGES}/{history}, have no snapshot of this cluster to continue: take one "
-                f"now, or for the earlier state, use {_name_end(repository, chosen)}"
+                "the current history has no snapshot of this cluster for its changes in "
+                f"{repository.terms.root}{repository.folder}/{layout.CHANGES}/{history} to continue: "
+                f"take one now, or for the earlier state, use {_name_end(repository, chosen)}"
             )
     if ends := account.list_unaccounted(chosen, continued):
         raise BackupError(_describe_choice(repository, continued, chosen, ends))

@@ -113,7 +113,7 @@ def test_a_history_whose_snapshot_failed_continues_the_former_one(repository):
     repository.prune_segments("2", Retention(1))
     assert choose(repository).last_revision == 14
     archive(repository, NEXT, 16, 17)
-    with pytest.raises(BackupError, match="have no snapshot"):
+    with pytest.raises(BackupError, match="no snapshot of this cluster for its changes"):
         choose(repository)
 
 

@@ -74,7 +74,7 @@ def test_a_wrong_repository_is_refused(new, params, text):
 @pytest.mark.parametrize("history", ["2", f"1-{NOON + 40}-0-0"])
 def test_an_older_state_does_not_pass_for_the_latest(new, store, history):
     store.objects[f"app/changes/{history}/{name_segment(50, 60)}"] = make_segment(50, 60)
-    with pytest.raises(testing.ActionFailed, match=r"have no snapshot.* use id=.* revision=30"):
+    with pytest.raises(testing.ActionFailed, match=r"for its changes.* use id=.* revision=30"):
         act(*new, "restore", repository="app")
 
 
