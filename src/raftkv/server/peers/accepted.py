@@ -216,6 +216,7 @@ class PeerConnection(asyncio.Protocol):
             self._transport.write(json.dumps(answer).encode() + b"\n")
         if problem:
             _LOG.warning("refused a peer connection: %s", problem)
+        if problem or introduction.get("kind") == "check":
             self._close()
             return
         self._buffer = b""
@@ -226,8 +227,9 @@ class PeerConnection(asyncio.Protocol):
             way_back = WayBack(self._transport, read_level(introduction), self._close)
             offered = way_back if introduction.get("way_back") else None
             urls, redial = read_urls(introduction), bool(introduction.get("redial"))
+            dialled = str(introduction.get("dialled", ""))
             self._host.incoming_opened(
-                self._sender, urls, self._close, offered, must_redial=redial
+                self._sender, urls, self._close, offered, must_redial=redial, dialled=dialled
             )
         if rest:
             self.data_received(rest)

@@ -3,7 +3,7 @@ r"""Reading the first lines of a connection between members.
 A connection begins with a magic line and one JSON line that says who calls whom:
 
     RKVPEER1\n
-    {"kind": "messages" | "snapshot", "cluster": hex, "from": hex, "to": hex, "level": 2}\n
+    {"kind": "messages" | "snapshot" | "check", "cluster": hex, "from": hex, "to": hex, "level": 2}\n
 
 and the acceptor answers one JSON line, ``{"ok": true, "level": 2, "pages": ...}`` or ``{"error": ...}``:
 ``pages`` says which files of a store it can open (``backend.pages``). Who sends
@@ -11,6 +11,7 @@ messages also names its own ``urls``: the acceptor may have missed that it joine
 level is what a member understands (``replica.members.levels``); the first version does not tell one. Who
 understands less than the cluster agreed on is refused. Frames of
 ``peer_codec`` follow, and come back only to a caller that says ``way_back``.
+A caller also names the URL that it has ``dialled``. A ``check`` is a member's call to itself, and ends with the answer.
 Anything else on this port is plain HTTP (``/members``).
 """
 

@@ -107,10 +107,11 @@ class PeerHost(MemberIds, Protocol):
         way_back: WayBack | None,
         *,
         must_redial: bool = False,
+        dialled: str = "",
     ) -> None:
         """A peer connected for its messages; ``urls`` is where it says that it can be reached.
 
-        ``must_redial``: it says that our answers do not arrive.
+        ``must_redial``: it says that our answers do not arrive. ``dialled``: the URL that led it here.
         """
 
     def incoming_closed(self, member_id: MemberId, close: Close) -> None:
@@ -337,7 +338,7 @@ class PeerLink(asyncio.Protocol):
         # The way may have broken behind the handshake: TCP would wait for a quarter of an hour.
         self._timer = self._loop.call_later(CONNECT_TIMEOUT_S, self._give_up)
         self._named = self._list_own_urls()
-        more = {"urls": self._named, "way_back": self._reads_messages}
+        more = {"urls": self._named, "dialled": self.url, "way_back": self._reads_messages}
         more["redial"], self._asks_to_redial = self._asks_to_redial, False
         transport.write(hello("messages", self._host, self._member_id, more))
 

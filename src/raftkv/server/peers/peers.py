@@ -127,8 +127,8 @@ class Peers:
         self._changed_at = replica.applied_index
         """The membership has not changed since this index."""
         self._links: dict[MemberId, PeerLink] = {}
-        self._incoming: defaultdict[MemberId, list[Close]] = defaultdict(list)
-        """Open connections by which peers send their messages."""
+        self._incoming: defaultdict[MemberId, dict[Close, str]] = defaultdict(dict)
+        """Open connections by which peers send their messages, with the URL that each has dialled."""
         self.snapshots = SnapshotTraffic(self, store, owner.config.snapshot_bytes_per_s)
         self.kept_log = KeptLog(owner.config.wal_dir, self.feed)
 
@@ -283,6 +283,10 @@ class Peers:
         link = self._links.get(member_id)
         return link.url if link is not None else ""
 
+    def is_reached_at(self, url: str) -> bool:
+        """Whether a peer is connected to this member through a URL. Releases up to 0.5.0 do not say."""
+        return any(url in dialled.values() for dialled in self._incoming.values())
+
     def list_below(self, level: int) -> tuple[str, ...]:
         """The names of the members that reported a lower level when they were reached last."""
         members = self.membership.members
@@ -390,10 +394,11 @@ class Peers:
         way_back: WayBack | None,
         *,
         must_redial: bool = False,
+        dialled: str = "",
     ) -> None:
         """A peer connected for its messages. Its answers were dropped while it had no connection."""
         self.metrics.peer(member_id).forget_unanswered()
-        self._incoming[member_id].append(close)
+        self._incoming[member_id][close] = dialled
         strangers = self._told.keys() - self.membership.members.keys()
         is_welcome = member_id in self.membership.members or len(strangers) < STRANGERS_MAX
         if urls and is_welcome and self._told.get(member_id) != urls:
@@ -409,7 +414,7 @@ class Peers:
 
     def incoming_closed(self, member_id: MemberId, close: Close) -> None:
         """Such a connection ended."""
-        self._incoming[member_id].remove(close)
+        del self._incoming[member_id][close]
         if member_id in self._links:
             self._links[member_id].end_offer(close)
 

@@ -33,15 +33,7 @@ async def keep_probing(
 
 async def _probe(url: str, context: ssl.SSLContext | None) -> float:
     """Time one request, without the handshakes."""
-    parts = urlsplit(url)
-    is_tls = parts.scheme == "https"
-    reader, writer = await dial(
-        asyncio.open_connection,
-        parts.hostname or "",
-        parts.port or 0,
-        context if is_tls else None,
-        PEER_SERVER_NAME,
-    )
+    reader, writer = await open_peer_port(url, context)
     try:
         began_s = time.monotonic()
         writer.write(_REQUEST)
@@ -50,3 +42,17 @@ async def _probe(url: str, context: ssl.SSLContext | None) -> float:
         return time.monotonic() - began_s
     finally:
         writer.close()
+
+
+async def open_peer_port(
+    url: str, context: ssl.SSLContext | None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connect as a member does."""
+    parts = urlsplit(url)
+    return await dial(
+        asyncio.open_connection,
+        parts.hostname or "",
+        parts.port or 0,
+        context if parts.scheme == "https" else None,
+        PEER_SERVER_NAME,
+    )

@@ -5,14 +5,15 @@ from __future__ import annotations
 import shutil
 import socket
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 
 from kvclient import Client
-from tests.kit.servers import PATIENT_S, Process, is_healthy
+from tests.kit.client_link import ClientLink
+from tests.kit.servers import PATIENT_S, Cluster, Process, free_ports, is_healthy, is_listening
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
@@ -134,6 +135,67 @@ def test_a_member_does_not_claim_an_address_where_another_answers(cluster: TlsCl
     first.log.with_suffix(".urls").write_text(f"m0={second.peer_url}")
     wait_for(lambda: "correct the line of m0" in first.log.read_text(), 10, "it objects")
     assert list_members(cluster) == before
+
+
+@pytest.mark.parametrize(
+    "mistake", ["client port", pytest.param("closed port", marks=pytest.mark.long)]
+)
+def test_a_url_without_the_members_peer_port_is_not_committed(
+    cluster: TlsCluster, mistake: str
+) -> None:
+    before = list_members(cluster)
+    closed = [f"https://127.0.0.1:{port}" for port in free_ports(3)]
+    urls = [one.client_url for one in cluster.members] if mistake == "client port" else closed
+    lines = [f"{one.name}={url}" for one, url in zip(cluster.members, urls, strict=True)]
+    for member in cluster.members:
+        member.log.with_suffix(".urls").write_text("\n".join(lines))
+    for member, line in zip(cluster.members, lines, strict=True):
+        wait_for(lambda m=member, text=line: text in m.log.read_text(), 10, "the log names it")
+    for member in cluster.members:
+        member.kill()
+    for member in cluster.members:
+        member.start()
+    wait_healthy(cluster)
+    assert list_members(cluster) == before
+
+
+@pytest.mark.long
+def test_of_two_lines_only_the_right_one_is_committed(cluster: TlsCluster) -> None:
+    first = cluster.members[0]
+    move(first)
+    first.log.with_suffix(".urls").write_text(f"m0={first.peer_url}\nm0={first.client_url}")
+    first.start()
+    wait_for(lambda: list_members(cluster)["m0"][1] == [first.peer_url], 20, "it is listed")
+    assert f"does not get m0={first.client_url}" in first.log.read_text()
+
+
+class Nat(ClientLink):
+    """A public address that the member behind it cannot dial."""
+
+    def _pass(self, source: socket.socket, sink: socket.socket) -> None:
+        with suppress(OSError):
+            if b'"check"' in source.recv(4096, socket.MSG_PEEK):
+                source.shutdown(socket.SHUT_RDWR)
+        super()._pass(source, sink)
+
+
+@pytest.mark.long
+def test_a_peer_confirms_an_address_behind_nat(tmp_path: Path) -> None:
+    flags = [f"--peer-urls-file={tmp_path / 'urls'}"]
+    with Cluster("raftkv", tmp_path, size=3, flags=flags) as made, made.client() as client:
+        made.wait_published()
+        first = made.members[0]
+        move(first, f"http://127.0.0.1:{free_ports(1)[0]}")
+        first.start()
+        wait_for(lambda: is_listening(first.peer_url), 20, "it runs")
+        with Nat(first.peer_url) as nat:
+            (tmp_path / "urls").write_text(f"m0={nat.url}")
+            wait_for(
+                lambda: (nat.url,) in [one.peer_urls for one in client.member_list()],
+                20,
+                "the list has the public URL",
+            )
+            made.wait_healthy()
 
 
 @pytest.mark.long
