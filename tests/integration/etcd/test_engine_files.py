@@ -408,6 +408,7 @@ def test_restored_data_has_its_keys_of_v2_and_no_former_alarms_before_anything_s
     monkeypatch.setattr(restoring, "_keep_access", look)
     restoring.prove(machine, restoring.name_fresh(data.choose_home(None), "r1"), wanted)
     assert seen == [((), ["1"] if serves_v2 else [])]
+    assert 0 < report.size_bytes < 64 << 20
     assert (json.loads(report.v2_left.read_text()) if report.v2_left else None) == (
         None if serves_v2 else TREE
     )

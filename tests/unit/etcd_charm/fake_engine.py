@@ -176,6 +176,7 @@ class FakeEngine:
         """Users that came with data, each with a role of its own."""
         self.roles: dict[str, list[str]] = {}
         """Roles that differ from those that the charm has granted."""
+        self.restored_bytes = 1 << 20
         self.restored_roles: dict[str, list[str]] | None = None
         self.lapse_checks = 0
         self.proof_hash = 5
@@ -469,7 +470,7 @@ class FakeEngine:
         if self.lacks:
             raise NeedsOperator(Code.BACKUP_FAILING, self.lacks)
         self.prepare(wanted, storage)
-        return Proof(12, self.proof_hash, 3)
+        return Proof(12, self.proof_hash, 3, size_bytes=self.restored_bytes)
 
     def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
         self.cared.append(("keep", target.name, kept))
@@ -504,7 +505,10 @@ class FakeEngine:
         self.restored.append(options)
         self.restore_state = RestorePhase.READY
         return RestoreReport(
-            self.read_restore().progress, revision=10_000_005, roles=self.restored_roles
+            self.read_restore().progress,
+            revision=10_000_005,
+            roles=self.restored_roles,
+            size_bytes=self.restored_bytes,
         )
 
     def read_restore(self) -> RestoreReport:

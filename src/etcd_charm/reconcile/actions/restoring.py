@@ -21,6 +21,7 @@ from etcd_charm.cluster.operations.restore.state import Restore
 from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.steps import GiveUpRestore
+from etcd_charm.cluster.usage import describe_small_quota
 from etcd_charm.reconcile.actions.archives import Past
 from etcd_charm.reconcile.actions.context import (
     HOME,
@@ -82,7 +83,10 @@ def verify_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     with _find_source(context, event, params, verifies=True) as (source, warning):
         context.reconciler.adopt_options(juju)
         proof = context.workload.snapshots.verify_snapshot(wanted, juju.storage, source)
-    add_warnings(event, warning, COPY_WARNING if proof.is_copy else "")
+    quota = describe_small_quota(
+        proof.size_bytes, wanted.settings.quota_bytes, context.charm.app.name
+    )
+    add_warnings(event, warning, COPY_WARNING if proof.is_copy else "", quota)
     name = params.time or params.revision or params.id or params.repository or source
     event.set_results({"output": f"a member serves from {name}", "revision": str(proof.revision)})
 
@@ -139,7 +143,10 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     took_no_writes = facts.view and (facts.view.standby or facts.view.is_fenced)
     copy = COPY_WARNING if report.is_copy else ""
     writes = TAKES_WRITES if took_no_writes else ""
-    add_warnings(event, warning, unlisted, copy, v2_left, writes, changes)
+    quota = describe_small_quota(
+        report.size_bytes, facts.settings.quota_bytes, context.charm.app.name
+    )
+    add_warnings(event, quota, warning, unlisted, copy, v2_left, writes, changes)
 
 
 def _list_restored_users(facts: Facts, report: RestoreReport) -> set[str]:

@@ -175,6 +175,7 @@ def prepare_restore(
         v2_left=unserved,
         roles=proof.roles,
         is_copy=proof.is_copy,
+        size_bytes=proof.size_bytes,
     )
 
 
@@ -434,15 +435,16 @@ def _ask(url: str, tls: ClientTLS, hash_s: float) -> Proof | None:
     """Return what a member that leads itself says; no revision if it wants to know who asks."""
     try:
         with Client([url], tls=tls, timeout_s=PROOF_CALL_S) as client:
-            if not client.status().leader_id:
+            status = client.status()
+            if not status.leader_id:
                 return None
-            revision = ask_revision(client)
+            proof = Proof(ask_revision(client), size_bytes=status.db_size_bytes)
         with Client([url], tls=tls, timeout_s=hash_s) as client:
             try:
                 answer = client.hash_kv()
             except KvClientError:
-                return Proof(revision)  # guarded by users, or not served
-            return Proof(revision, answer.hash, answer.compact_revision)
+                return proof  # guarded by users, or not served
+            return replace(proof, hash=answer.hash, compact_revision=answer.compact_revision)
     except (KvClientError, OSError):
         return None
 

@@ -241,6 +241,8 @@ class RestoreReport:
     """The roles of each user in the prepared data; `None` if they are not known."""
     is_copy: bool = False
     """Whether the snapshot is a copy of etcd's database file, without a hash."""
+    size_bytes: int = 0
+    """Of the prepared database."""
 
 
 class Engine(Protocol):
@@ -328,6 +330,8 @@ class Proof:
     """The roles of each user, if it was asked and has answered."""
     is_copy: bool = False
     """Whether the snapshot is a copy of etcd's database file, without a hash."""
+    size_bytes: int = 0
+    """Of its database."""
 
 
 @frozen
