@@ -7,13 +7,15 @@ the key was deleted: ``revision << 21 | place << 1 | deleted``. Rows sort by tim
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import Final
 
 from etcdwire.hot import encode_key_value, encode_tombstone
 from etcdwire.messages import Event
-from etcdwire.protobuf import decode_varint, to_signed
+from etcdwire.protobuf import decode_varint, encode_varint, to_signed
 
 Row = tuple[int, bytes]
 REVISION_SHIFT: Final = 21
@@ -21,6 +23,10 @@ CHANGES_MAX: Final = 1 << (REVISION_SHIFT - 1)
 """Of one revision: more cannot be numbered. An etcd has more if a request deleted a million keys."""
 _HEAD: Final = struct.Struct(">QI")
 """Number and length; the ``KeyValue`` follows."""
+_VARINT: Final = rb"[\x80-\xff]{0,9}[\x00-\x7f]"
+_BEFORE_VALUE: Final = re.compile(rb"\x10%b\x18%b\x20%b\x2a(%b)" % ((_VARINT,) * 4))
+"""What a put has between its key and its value; the group is the value's length."""
+_encode_length: Final = lru_cache(maxsize=4096)(encode_varint)
 
 
 class TooManyChangesError(ValueError):
@@ -99,7 +105,14 @@ def numbers_of(row: bytes) -> tuple[int, int, int]:
 
 
 def lease_of(row: bytes) -> int:
-    """The lease of an encoded KeyValue, 0 for none."""
+    """The lease of an encoded KeyValue, 0 for none.
+
+    Most rows end with their value, and so have none. That is quicker to see than to decode them.
+    """
+    size = len(row)
+    usual = size > 1 and row[1] < 128 and _BEFORE_VALUE.match(row, 2 + row[1])
+    if usual and usual[1] == _encode_length(size - usual.end()):
+        return 0
     return numbers_of(row)[2]
 
 

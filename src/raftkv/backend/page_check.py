@@ -16,7 +16,7 @@ import struct
 import sys
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +35,8 @@ _INTEGER_KEYS: Final = 0x08
 _TREE_FLAGS: Final = 0x7F
 """The other flags of the tree of free pages are options of the environment."""
 _ABOVE_ALL_KEYS: Final = b"\xff" * 512
+_WRONG_SIZE: Final = "has a row of a wrong size"
+_MISSED: Final = "has keys that a lookup would miss"
 Tell = Callable[[int, int], None]
 
 
@@ -154,45 +156,78 @@ class _Walk:
     def _explain(self, number: int, problem: str) -> CorruptionError:
         return CorruptionError(f"page {number} of {self._name} {problem}")
 
+    def _read(self, number: int, kind: int) -> tuple[bytes, tuple[int, ...], int]:
+        """Return a page, the offsets of its nodes, and how many bytes these fill.
+
+        Nodes fill the end of their page without gaps, and each has an even size.
+        """
+        self._pages.claim(number)
+        page = self._pages.read(number, self._page_bytes)
+        named, found, end, lowest = HEADER.unpack_from(page)
+        offsets = _lay_out_offsets(end).unpack(page[HEADER.size : end])
+        if named != number or found != kind or not offsets or lowest != min(offsets):
+            raise self._explain(number, "has a wrong header")
+        return page, offsets, self._page_bytes - lowest
+
     def _visit(self, number: int, height: int, low: bytes, high: bytes) -> None:
         """Check the subtree to which lookups of low <= key < high lead."""
-        self._pages.claim(number)
-        page, is_leaf = self._pages.read(number, self._page_bytes), height == 1
-        named, kind, end, lowest = HEADER.unpack_from(page)
-        offsets = struct.unpack(f"{(end - HEADER.size) // 2}H", page[HEADER.size : end])
-        expected = number, form.LEAF if is_leaf else form.BRANCH, min(offsets, default=None)
-        if (named, kind, lowest) != expected:
-            raise self._explain(number, "has a wrong header")
+        if height == 1:
+            self._visit_leaf(number, low, high)
+            return
+        page, offsets, filled_bytes = self._read(number, form.BRANCH)
         nodes = list(map(partial(NODE.unpack_from, page), offsets))
-        if _count_bytes(nodes, is_leaf=is_leaf) != self._page_bytes - lowest:
-            raise self._explain(number, "has a row of a wrong size")
+        if sum(NODE.size + key_bytes + 1 & ~1 for _, _, key_bytes in nodes) != filled_bytes:
+            raise self._explain(number, _WRONG_SIZE)
         body = page[NODE.size :]  # in this, a node's offset is that of its key
         keys = [body[at : at + node[2]] for at, node in zip(offsets, nodes, strict=True)]
         if self.reverses_keys:
             keys = [key[::-1] for key in keys]
-        if not is_leaf:
-            keys[0] = low  # LMDB ignores it
+        keys[0] = low  # LMDB ignores it
         limits = [*keys[1:], high]
-        if keys[0] < low or not all(map(operator.lt, keys, limits)):
-            raise self._explain(number, "has keys that a lookup would miss")
-        if not is_leaf:
-            self._branches += 1
-            self._pages.tell_progress()
-            for (child, more, _), key, limit in zip(nodes, keys, limits, strict=True):
-                self._visit(child | more << 32, height - 1, key, limit)
-            return
+        if not all(map(operator.lt, keys, limits)):
+            raise self._explain(number, _MISSED)
+        self._branches += 1
+        self._pages.tell_progress()
+        for (child, more, _), key, limit in zip(nodes, keys, limits, strict=True):
+            self._visit(child | more << 32, height - 1, key, limit)
+
+    def _visit_leaf(self, number: int, low: bytes, high: bytes) -> None:
+        """One plain loop: a leaf often has only a few rows, and a start waits for all leaves."""
+        page, offsets, left_bytes = self._read(number, form.LEAF)
+        unpack, head_bytes = NODE.unpack_from, NODE.size
+        is_plain = not (self.keeps_rows or self.reverses_keys)
+        last: bytes | None = None
+        for at in offsets:
+            size, flag, key_bytes = unpack(page, at)
+            value_at = at + head_bytes + key_bytes
+            key = page[at + head_bytes : value_at]
+            if flag or not is_plain:
+                key = key[::-1] if self.reverses_keys else key
+                size = self._visit_value(number, key, page[value_at:], size, flag)
+            if key < low if last is None else key <= last:
+                raise self._explain(number, _MISSED)
+            last = key
+            left_bytes -= head_bytes + key_bytes + size + 1 & ~1
+        if left_bytes:
+            raise self._explain(number, _WRONG_SIZE)
+        if key >= high:
+            raise self._explain(number, _MISSED)
         self._leaves += 1
-        self._rows_count += len(nodes)
-        flags = {node[1] for node in nodes}
-        if not flags <= self.node_flags:
+        self._rows_count += len(offsets)
+
+    def _visit_value(self, number: int, key: bytes, rest: bytes, size: int, flag: int) -> int:
+        """Return how many bytes a value takes in its leaf, of which ``rest`` follows the key."""
+        if flag not in self.node_flags:
             raise self._explain(number, "has a row with wrong flags")
-        if self.keeps_rows or form.HAS_OWN_PAGES in flags:
-            for at, (size, flag, key_bytes), key in zip(offsets, nodes, keys, strict=True):
-                value = body[at + key_bytes : at + key_bytes + size]
-                if flag == form.HAS_OWN_PAGES:
-                    value = self._visit_overflow(NUMBER.unpack_from(body, at + key_bytes)[0], size)
-                if self.keeps_rows:
-                    self._rows.append((key, value))
+        has_own_pages = flag == form.HAS_OWN_PAGES
+        value = (
+            self._visit_overflow(NUMBER.unpack_from(rest)[0], size)
+            if has_own_pages
+            else rest[:size]
+        )
+        if self.keeps_rows:
+            self._rows.append((key, value))
+        return NUMBER.size if has_own_pages else size
 
     def _visit_overflow(self, number: int, size: int) -> bytes:
         """A value that has shrunk may have kept more pages than it needs."""
@@ -219,11 +254,6 @@ class _FreeWalk(_Walk):
     reverses_keys = sys.byteorder == "little"
 
 
-def _count_bytes(nodes: list[tuple[int, ...]], *, is_leaf: bool) -> int:
-    """Nodes fill the end of their page without gaps, and each has an even size."""
-    if is_leaf:
-        own, pointer = form.HAS_OWN_PAGES, NUMBER.size
-        sizes = [key + (pointer if flag == own else size) + 1 & ~1 for size, flag, key in nodes]
-    else:
-        sizes = [key + 1 & ~1 for _, _, key in nodes]
-    return sum(sizes) + len(nodes) * NODE.size
+@lru_cache(maxsize=1024)
+def _lay_out_offsets(end: int) -> struct.Struct:
+    return struct.Struct(f"{(end - HEADER.size) // 2}H")

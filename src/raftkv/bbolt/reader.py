@@ -7,8 +7,10 @@ A hostile file gets ``DamagedDatabaseError``: no page is visited twice, no tree 
 from __future__ import annotations
 
 import mmap
+import operator
 from collections import deque
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from types import TracebackType
 from typing import Final, NamedTuple
@@ -34,14 +36,9 @@ DEPTH_MAX: Final = 64
 PAGE_BYTES_MIN: Final = 512
 PAGE_BYTES_MAX: Final = 1 << 20
 _META_AT: Final = PAGE.size
-
-
-class Element(NamedTuple):
-    """One row of a leaf."""
-
-    key: bytes
-    value: bytes
-    is_bucket: bool
+_Element = tuple[bytes, bytes, int]
+"""One row of a leaf: its key, its value and its flags."""
+_KEY_AND_VALUE: Final = operator.itemgetter(0, 1)
 
 
 class _Meta(NamedTuple):
@@ -109,7 +106,7 @@ class Database:
 
     def bucket_names(self) -> list[bytes]:
         """The top-level buckets."""
-        return [element.key for element in self._walk(self._meta.root) if element.is_bucket]
+        return [name for name, _ in self._list_buckets()]
 
     def rows(self, bucket: bytes) -> Iterator[tuple[bytes, bytes]]:
         """All rows of a top-level bucket in order; none when there is no such bucket.
@@ -117,11 +114,7 @@ class Database:
         Raises:
             DamagedDatabaseError: while iterating.
         """
-        for element in self._walk(self._meta.root):
-            if element.key == bucket and element.is_bucket:
-                for row in self._walk_bucket(element.value):
-                    yield row.key, row.value
-                return
+        return map(_KEY_AND_VALUE, chain.from_iterable(self._walk_bucket(bucket)))
 
     # --- meta -------------------------------------------------------------------------------
 
@@ -165,17 +158,25 @@ class Database:
 
     # --- trees ------------------------------------------------------------------------------
 
-    def _walk_bucket(self, value: bytes) -> Iterator[Element]:
+    def _list_buckets(self) -> Iterator[tuple[bytes, bytes]]:
+        for name, value, flags in chain.from_iterable(self._walk(self._meta.root)):
+            if flags & IS_BUCKET:
+                yield name, value
+
+    def _walk_bucket(self, bucket: bytes) -> Iterator[list[_Element]]:
+        value = next((value for name, value in self._list_buckets() if name == bucket), None)
+        if value is None:
+            return
         if len(value) < BUCKET.size:
             raise self._damaged("a bucket of less than 16 bytes")
         root, _ = BUCKET.unpack_from(value)
         if root:
             yield from self._walk(root)
         else:
-            yield from self._read_leaf(value[BUCKET.size :], "inline bucket")
+            yield self._read_leaf(value[BUCKET.size :], "inline bucket")
 
-    def _walk(self, root: int) -> Iterator[Element]:
-        """All elements below a page, in order; the path is kept by hand, never by recursion."""
+    def _walk(self, root: int) -> Iterator[list[_Element]]:
+        """All leaves below a page, in order; the path is kept by hand, never by recursion."""
         seen: set[int] = set()
         path: list[Iterator[int]] = [iter((root,))]
         last: bytes | None = None
@@ -195,11 +196,12 @@ class Database:
                     raise self._damaged(f"the tree is deeper than {DEPTH_MAX}")
                 path.append(iter(self._read_branch(page, where)))
             elif flags & LEAF:
-                for element in self._read_leaf(page, where):
-                    if last is not None and element.key <= last:
+                leaf = self._read_leaf(page, where)
+                for key, _, _ in leaf:
+                    if last is not None and key <= last:
                         raise self._damaged(f"{where}: keys are not in order")
-                    last = element.key
-                    yield element
+                    last = key
+                yield leaf
             else:
                 raise self._damaged(f"{where} is neither branch nor leaf")
 
@@ -221,20 +223,22 @@ class Database:
         offsets = range(PAGE.size, PAGE.size + count * BRANCH_ELEMENT.size, BRANCH_ELEMENT.size)
         return [BRANCH_ELEMENT.unpack_from(page, offset)[2] for offset in offsets]
 
-    def _read_leaf(self, page: bytes, where: str) -> Iterator[Element]:
+    def _read_leaf(self, page: bytes, where: str) -> list[_Element]:
         count = self._count(page, LEAF_ELEMENT.size, where)
         data_at = PAGE.size + count * LEAF_ELEMENT.size
         size = len(page)
         left = size - data_at
-        for offset in range(PAGE.size, data_at, LEAF_ELEMENT.size):
-            flags, position, key_bytes, value_bytes = LEAF_ELEMENT.unpack_from(page, offset)
+        offsets, leaf = range(PAGE.size, data_at, LEAF_ELEMENT.size), []
+        heads = LEAF_ELEMENT.iter_unpack(page[PAGE.size : data_at])
+        for offset, (flags, position, key_bytes, value_bytes) in zip(offsets, heads, strict=True):
             key_at = offset + position
             value_at = key_at + key_bytes
             end = value_at + value_bytes
             left -= key_bytes + value_bytes
             if key_at < data_at or end > size or left < 0:
                 raise self._damaged(f"{where}: an element points outside its page")
-            yield Element(page[key_at:value_at], page[value_at:end], bool(flags & IS_BUCKET))
+            leaf.append((page[key_at:value_at], page[value_at:end], flags))
+        return leaf
 
     def _count(self, page: bytes, element_bytes: int, where: str) -> int:
         if len(page) < PAGE.size:

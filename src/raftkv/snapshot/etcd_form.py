@@ -34,7 +34,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from etcdwire import messages_auth as m
-from etcdwire.changes.rows import key_of
+from etcdwire.changes.rows import Row, key_of
 from etcdwire.data_classes import changeable
 from etcdwire.hot import encode_field, encode_key_value, encode_tombstone
 from etcdwire.protobuf import DecodeError, Message, decode, encode, of
@@ -142,13 +142,19 @@ def _key_alone(row: bytes) -> bytes:
 
 
 def import_row(key: bytes, value: bytes) -> tuple[bytes, bytes]:
+    """``read_row``, with the number as the backend's key."""
+    number, row = read_row(key, value)
+    return number.to_bytes(8, "big"), row
+
+
+def read_row(key: bytes, value: bytes) -> Row:
     """One row of etcd's bucket ``key`` as ours.
 
     Raises:
         ForeignRowError: no revision, or more changes in one revision than we can number.
     """
-    is_deletion = len(key) == REVISION_BYTES + 1 and key.endswith(_TOMBSTONE)
-    if len(key) != REVISION_BYTES and not is_deletion:
+    is_deletion = len(key) != REVISION_BYTES
+    if is_deletion and key[REVISION_BYTES:] != _TOMBSTONE:
         raise ForeignRowError(f"{key.hex()} is no revision")
     main, separator, sub = _REVISION.unpack_from(key)
     if separator != b"_" or not 0 < main < REVISION_END:
@@ -162,7 +168,7 @@ def import_row(key: bytes, value: bytes) -> tuple[bytes, bytes]:
     row_id = (main << SUB_BITS | sub) << 1 | is_deletion
     if is_deletion:
         value = encode_tombstone(key_of(value), main)
-    return row_id.to_bytes(8, "big"), value
+    return row_id, value
 
 
 def export_members(membership: Membership) -> tuple[list[tuple[bytes, bytes]], ...]:

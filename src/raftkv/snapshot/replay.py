@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
+from itertools import starmap
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -48,9 +49,7 @@ def follow(database: Database, newest: Row, continuation: Continuation) -> Itera
 def read_rows(database: Database, continuation: Continuation | None) -> Iterator[Row]:
     """The rows of a snapshot's keys, and then those of the changes."""
     newest: Row = (0, b"")
-    for key, value in database.rows(form.KEY):
-        number, data = form.import_row(key, value)
-        newest = int.from_bytes(number, "big"), data
+    for newest in starmap(form.read_row, database.rows(form.KEY)):
         yield newest
     if continuation is not None:
         yield from follow(database, newest, continuation)
@@ -59,8 +58,8 @@ def read_rows(database: Database, continuation: Continuation | None) -> Iterator
 def _has_link(database: Database, revision: int, link: bytes) -> bool | None:
     """See ``LinkCheck``. A compaction up to the last revision may have taken some of its rows."""
     first = form.encode_revision(revision)
-    rows = (form.import_row(key, value) for key, value in database.rows(form.KEY) if key >= first)
-    own = make_link(((int.from_bytes(raw, "big"), row) for raw, row in rows), revision)
+    rows = (form.read_row(key, value) for key, value in database.rows(form.KEY) if key >= first)
+    own = make_link(rows, revision)
     if own == link:
         return True
     return False if own and _read_compacted(database) < revision else None
@@ -97,8 +96,7 @@ def _replay_keys(database: Database, continuation: Continuation) -> Iterator[tup
     key = value = b""
     for key, value in database.rows(form.KEY):
         yield key, value
-    raw, row = form.import_row(key, value) if key else (b"", b"")
-    changes = follow(database, (int.from_bytes(raw, "big"), row), continuation)
+    changes = follow(database, form.read_row(key, value) if key else (0, b""), continuation)
     yield from form.export_rows((number.to_bytes(8, "big"), row) for number, row in changes)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -88,8 +89,7 @@ def import_file(
             history = read_rows(database, continuation)
             if scratch and continuation and (bump_revision or bump_to):
                 history = keep_live(history, scratch)
-            rows = _rows(history, found, leased)
-            while some := _take_slice(rows):
+            while some := _take_slice(history, found, leased):
                 environment.append_rows(Table.ROWS, some)
                 tell(found.rows_count)
             _read_meta(database, found)
@@ -161,13 +161,30 @@ def _check_bump(path: Path, revision: int, bump: int) -> None:
         )
 
 
-def _take_slice(rows: Iterator[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+def _take_slice(
+    history: Iterator[Row], found: Restored, leased: dict[bytes, int]
+) -> list[tuple[bytes, bytes]]:
+    """The next rows of the v3 key space, as our backend has them.
+
+    ``leased`` gets the lease of each key that has one at the end.
+    """
     some, size_bytes = [], 0
-    for row in rows:
-        some.append(row)
-        size_bytes += len(row[1])
-        if len(some) >= _SLICE or size_bytes >= _SLICE_BYTES:
+    for number, row in islice(history, _SLICE):
+        try:
+            lease_id = lease_of(row)
+        except DecodeError as error:
+            raise form.ForeignRowError(f"a key cannot be read: {error}") from None
+        if lease_id:
+            leased[key_of(row)] = lease_id
+        elif leased:
+            leased.pop(key_of(row), None)
+        some.append((number.to_bytes(8, "big"), row))
+        size_bytes += len(row)
+        if size_bytes >= _SLICE_BYTES:
             break
+    if some:
+        found.rows_count += len(some)
+        found.revision = revision_of((number, row))
     return some
 
 
@@ -179,33 +196,6 @@ def _write_sliced(environment: RowWriter, rows: Iterator[RowWrite]) -> None:
             environment.write_rows(batch)
             batch.clear()
     environment.write_rows(batch)
-
-
-def _rows(
-    history: Iterable[Row], found: Restored, leased: dict[bytes, int]
-) -> Iterator[tuple[bytes, bytes]]:
-    """All rows of the v3 key space in order, as our backend has them.
-
-    ``leased`` gets the lease of each key that has one at the end.
-    """
-    number, row = 0, b""
-    for number, row in history:
-        found.rows_count += 1
-        _note_lease(leased, row)
-        yield number.to_bytes(8, "big"), row
-    if number:
-        found.revision = revision_of((number, row))
-
-
-def _note_lease(leased: dict[bytes, int], row: bytes) -> None:
-    try:
-        lease_id = lease_of(row)
-    except DecodeError as error:
-        raise form.ForeignRowError(f"a key cannot be read: {error}") from None
-    if lease_id:
-        leased[key_of(row)] = lease_id
-    elif leased:
-        leased.pop(key_of(row), None)
 
 
 def _read_meta(database: Database, found: Restored) -> None:

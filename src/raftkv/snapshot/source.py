@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import hashlib
+import os
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import sync
@@ -12,7 +14,8 @@ from raftkv.disk_answers import sync
 HASH_BYTES: Final = 32
 ALIGN_BYTES: Final = 512
 """A database is a multiple of this: by that everybody knows whether a hash follows it."""
-_READ_BYTES: Final = 1 << 20
+_READ_BYTES: Final = 8 << 20
+"""In a thread, each piece waits twice for the interpreter's lock, for up to 5 ms."""
 
 
 def database_bytes(path: Path) -> int:
@@ -23,7 +26,10 @@ def database_bytes(path: Path) -> int:
     """
     if path.is_fifo():
         raise DamagedDatabaseError(f"{path} is a pipe: write the snapshot to a file first")
-    size = path.stat().st_size
+    return _cut_hash(path.stat().st_size)
+
+
+def _cut_hash(size: int) -> int:
     return size - HASH_BYTES if size % ALIGN_BYTES == HASH_BYTES else size
 
 
@@ -38,21 +44,28 @@ def check_hash(path: Path) -> None:
     Raises:
         DamagedDatabaseError: there is none (the file was copied, not saved), or it differs.
     """
-    size = database_bytes(path)
-    if size % ALIGN_BYTES:
+    database_bytes(path)  # refuses a pipe, which opening would wait for
+    with path.open("rb") as file:
+        compare_hash(file)
+
+
+def compare_hash(file: BinaryIO, is_cancelled: Callable[[], bool] = bool) -> None:
+    """``check_hash`` for a file that was just opened, whatever happens to its name."""
+    path, left = file.name, _cut_hash(os.fstat(file.fileno()).st_size)
+    if left % ALIGN_BYTES:
         raise DamagedDatabaseError(
             f"{path}: snapshot missing hash: the file was cut short or added to, or is no snapshot"
         )
     digest = hashlib.sha256()
-    with path.open("rb") as file:
-        left = size
-        while left:
-            piece = file.read(min(left, _READ_BYTES))
-            if not piece:
-                raise DamagedDatabaseError(f"{path}: cut short")
-            digest.update(piece)
-            left -= len(piece)
-        expected = file.read(HASH_BYTES)
+    while left:
+        if is_cancelled():
+            return
+        piece = file.read(min(left, _READ_BYTES))
+        if not piece:
+            raise DamagedDatabaseError(f"{path}: cut short")
+        digest.update(piece)
+        left -= len(piece)
+    expected = file.read(HASH_BYTES)
     if not expected:
         raise DamagedDatabaseError(
             f"{path}: snapshot missing hash: it may be truncated. If it is a copy of etcd's "

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -39,6 +38,7 @@ from raftkv.snapshot.replay import Continuation, follow, write_replayed
 from raftkv.snapshot.restore import Restored, RowWriter, import_file
 from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkv.values import ClusterId, Member, MemberId
+from raftkvctl.offline.hash_check import checking_hash
 from raftkvctl.offline.live_keys import count_live_keys
 from raftkvctl.offline.static_cluster import parse_static_cluster
 from raftkvctl.offline.whole_files import making
@@ -162,32 +162,49 @@ def restore(
         OSError: a file cannot be read or written.
     """
     cluster_id, member_id, members = check_target(target)
-    tell = partial(Progress().tell, "{:,} rows restored")
+    progress = Progress()
     fill = partial(
         import_file,
         path,
         bump_revision=bump_revision,
         continuation=continuation,
-        tell=tell,
         seen_revision=seen_revision,
         bump_to=bump_to,
     )
     try:
         with (
-            _checking(path, skip_hash_check=skip_hash_check) as demand_unchanged,
+            _removing_new_directories(target.data_dir),
+            checking_hash(path, is_skipped=skip_hash_check) as check,
             making_member(target.data_dir, target.log_dir) as new,
         ):
-            revision = _write(
-                partial(fill, scratch=new.directory), new, cluster_id, member_id, members
-            )
+
+            def tell(count: int) -> None:
+                check.poll()
+                progress.tell("{:,} rows restored", count)
+
+            fill = partial(fill, scratch=new.directory, tell=tell)
+            revision = _write(fill, new, cluster_id, member_id, members)
             if skip_hash_check:
                 _warn_of_omitted_v2(path)
-            demand_unchanged()
+            check.finish()
     except BackupError:
         raise  # a failed download is no mistake of usage
     except (DamagedDatabaseError, StorageError, ArchiveError) as error:
         raise UsageError(str(error)) from None
     return revision
+
+
+@contextmanager
+def _removing_new_directories(data_dir: Path) -> Iterator[None]:
+    """A damaged snapshot leaves no data directory, not even an empty one."""
+    new = [one for one in (data_dir, *data_dir.parents) if not one.exists()]
+    try:
+        yield
+    except DamagedDatabaseError:
+        with suppress(OSError):  # it was never made, or something else is in there
+            for directory in new:
+                directory.rmdir()
+        raise
 
 
 def _warn_of_omitted_v2(path: Path) -> None:
@@ -224,8 +241,7 @@ def demand_end(path: Path, continuation: Continuation, *, reads_all: bool) -> No
             check_hash(path)
         with Database(path, database_bytes(path)) as database:
             for last in deque(database.rows(etcd_form.KEY), 1):
-                raw, row = etcd_form.import_row(*last)
-                newest = int.from_bytes(raw, "big"), row
+                newest = etcd_form.read_row(*last)
             deque(islice(follow(database, newest, continuation), None if reads_all else 1), 0)
     except BackupError:
         raise  # a failed download is no mistake of usage
@@ -263,12 +279,12 @@ def replay(
     if path.resolve() == target.parent.resolve() / f"{target.name}.part":
         raise UsageError(f"{path} is the name of {target} while it is made: name another file")
     try:
-        with _checking(path) as demand_unchanged, making(target) as partial_file:
+        with checking_hash(path) as check, making(target) as partial_file:
             if continuation is None:
                 _copy_privately(path, partial_file)
             else:
                 write_replayed(path, partial_file, continuation, compacts=compacts)
-            demand_unchanged()
+            check.finish()
             demand_new(target)  # another command may have made it meanwhile
     except BackupError:
         raise  # a failed download is no mistake of usage
@@ -284,37 +300,6 @@ def _copy_privately(source: Path, target: Path) -> None:
 def demand_new(target: Path) -> None:
     if target.exists():
         raise UsageError(f"{target} exists: name a file to make")
-
-
-@contextmanager
-def _checking(path: Path, *, skip_hash_check: bool = False) -> Iterator[Callable[[], None]]:
-    """Compare a file's hash. That says nothing of what is read later, so here is a check for the end."""
-    with path.open("rb") as file:
-        before = os.fstat(file.fileno())
-        if not skip_hash_check:
-            check_hash(path)
-
-        def demand_unchanged() -> None:
-            now = os.fstat(file.fileno())
-            is_written = (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns)
-            if is_written or (not skip_hash_check and _is_replaced_by_damaged(path, before)):
-                raise UsageError(
-                    f"{path} changed while it was read: use a file that nobody writes"
-                )
-
-        yield demand_unchanged
-
-
-def _is_replaced_by_damaged(path: Path, checked: os.stat_result) -> bool:
-    """A newer snapshot may take the name at any time, and be the one that was read."""
-    try:
-        if not os.path.samestat(path.stat(), checked):
-            check_hash(path)
-    except FileNotFoundError:
-        return False
-    except DamagedDatabaseError:
-        return True
-    return False
 
 
 class _NoRows:
@@ -340,10 +325,10 @@ class _SummedRows:
         self.checksum = 0
 
     def append_rows(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
-        for key, row in rows:
-            self.checksum = crc32c(row, crc32c(key, self.checksum))
+        joined = b"".join(chain.from_iterable(rows))
+        self.checksum = crc32c(joined, self.checksum)
         self._writer.append_rows(table, rows)
-        self._uncommitted_bytes += sum(len(row) for _, row in rows)
+        self._uncommitted_bytes += len(joined)
         if self._uncommitted_bytes >= COMMIT_BYTES:
             self._writer.commit()
             self._uncommitted_bytes = 0

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from etcdwire.changes import rows as change_rows
 from etcdwire.changes.rows import CHANGES_MAX, decode_rows, encode_rows, revision_of, rows_of
+from etcdwire.hot import encode_key_value
 from etcdwire.messages import Event, KeyValue
-from etcdwire.protobuf import decode
+from etcdwire.protobuf import DecodeError, decode
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import Change, KeyValueStore
 
@@ -49,3 +52,25 @@ def test_more_changes_than_a_revision_can_number_are_refused(monkeypatch):
     assert len(list(rows_of([event] * 3))) == 3
     with pytest.raises(ValueError, match="revision 4 has more than 3 changes"):
         list(rows_of([event] * 4))
+
+
+def test_the_short_way_to_a_lease_agrees_with_decoding():
+    """Also for rows that are cut short or damaged, and for values that look like a lease."""
+
+    def attempt(read, row):
+        try:
+            return read(row)
+        except DecodeError as error:
+            return str(error)
+
+    chance = random.Random(0)
+    for _ in range(5000):
+        key, value = (chance.randbytes(chance.choice((1, 127, 128, 300))) for _ in range(2))
+        value = chance.choice((b"", value, value + b"\x30\x07"))
+        revision, lease = chance.getrandbits(40) + 1, chance.choice((0, 0, 7, -1))
+        row = encode_key_value(key, revision, revision, 1, value, lease)
+        assert change_rows.lease_of(row) == lease
+        at = chance.randrange(len(row))
+        for other in (row[:at], row[:at] + chance.randbytes(1) + row[at + 1 :]):
+            expected = attempt(lambda one: change_rows.numbers_of(one)[2], other)
+            assert attempt(change_rows.lease_of, other) == expected

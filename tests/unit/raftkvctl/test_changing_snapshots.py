@@ -106,3 +106,17 @@ def test_a_snapshot_in_a_pipe_is_not_called_damaged(tmp_path: Path, command: str
         writer.write(bytes(32))
         with pytest.raises(UsageError, match="is a pipe: write the snapshot to a file"):
             work()
+
+
+@pytest.mark.parametrize("command", ["restore", "replay"])
+@pytest.mark.parametrize("damaged", [b"\x2a\x02", b"\x2a\x81"], ids=["a length", "a varint"])
+def test_a_wrong_hash_is_reported_before_what_it_explains(
+    tmp_path: Path, command: str, damaged: bytes
+) -> None:
+    """The hash is compared while the rows are read, and either may fail first."""
+    snapshot = write_snapshot(tmp_path / "snapshot")
+    snapshot.write_bytes(snapshot.read_bytes().replace(b"\x2a\x011", damaged + b"\x80"))
+    made = tmp_path / ("new/data/member" if command == "restore" else "made")
+    with pytest.raises(UsageError, match="the hash does not match"):
+        make(command, snapshot, made, lambda: None)
+    assert list(tmp_path.iterdir()) == [snapshot]
