@@ -28,8 +28,9 @@ from etcdwire.release import VERSION
 from kvclient import Client, KvClientError, prefix_end, transactions
 from tests.integration.etcd.conftest import BUCKET, open_model
 from tests.integration.etcd.programs import make_charm, read_running_version
-from tests.integration.etcd.stories import WRITE_INTERVAL_S, leader_of
+from tests.integration.etcd.stories import WRITE_INTERVAL_S, leader_of, reaches
 from tests.kit.bucket_server import BucketServer, find_own_address, serve_bucket
+from tests.kit.waiting import wait_for
 from tests.kit.writer import MIB, ContinuousWriter
 
 KEYS_PER_MIB = 1_000_000 / 1536
@@ -46,6 +47,9 @@ TXN_KEYS = 128
 """The most that a member accepts by default."""
 FILLERS = 4
 FILL_TRIES = 5
+CHANGES = 100_000
+"""In the bucket, after its snapshot."""
+CHANGERS = 32
 WAIT_S = 900.0 * QUOTA_GIB
 """With the default quota, the 30 minutes that the manual tells operators to wait for an action."""
 NOISE = 1.2
@@ -94,7 +98,28 @@ class FullCluster:
             size_mib = client.status().db_size_in_use_bytes // MIB
         print(f"\n{self.keys_count:,} keys take {size_mib:,} MiB", flush=True)
 
-    def run(self, action: str, **params: str) -> jubilant.Task:
+    def change_keys(self, count: int) -> None:
+        """Write keys again with the values that they have, each in a revision of its own."""
+
+        def write_share(share: int) -> None:
+            with self.connect() as client:
+                for number in range(share, count, CHANGERS):
+                    client.put(*make_pair(number % self.keys_count))
+
+        with ThreadPoolExecutor(CHANGERS) as threads:
+            list(threads.map(write_share, range(CHANGERS)))
+
+    def restore(self, former_id: int, undone: set[int], **params: str | int) -> None:
+        """Restore until all units are healthy, and note the writes since ``saved_count`` as undone."""
+        first = len(self.writer.acknowledged) - 1
+        self.run("restore", **params)
+        self.wait(lambda _: self.read_cluster_id() != former_id)
+        # The old cluster's last write is the one before the longest pause.
+        writes = list(self.writer.acknowledged)
+        end = max(range(first + 1, len(writes)), key=lambda n: writes[n][0] - writes[n - 1][0])
+        undone.update(number for _, number in writes[self.saved_count : end])
+
+    def run(self, action: str, **params: str | int) -> jubilant.Task:
         return self.juju.run(leader_of(self.juju.status()), action, params, wait=WAIT_S)
 
     def wait(self, holds: Callable[[jubilant.Status], bool] = bool, members: int = 3) -> None:
@@ -293,20 +318,33 @@ def test_repair(cluster: FullCluster) -> None:
 def test_restore(cluster: FullCluster) -> None:
     if not cluster.snapshot:
         test_snapshot(cluster)
-    writer, former_id = cluster.writer, cluster.read_cluster_id()
+    former_id = cluster.read_cluster_id()
     with cluster.connect() as client:
         client.put(b"mistake", b"after the snapshot")
     with cluster.measure("restore") as undone:
-        first = len(writer.acknowledged) - 1
-        cluster.run("restore", path=cluster.snapshot)
-        cluster.wait(lambda _: cluster.read_cluster_id() != former_id)
-        # The old cluster's last write is the one before the longest pause.
-        writes = list(writer.acknowledged)
-        end = max(range(first + 1, len(writes)), key=lambda n: writes[n][0] - writes[n - 1][0])
-        undone.update(number for _, number in writes[cluster.saved_count : end])
+        cluster.restore(former_id, undone, path=cluster.snapshot)
     with cluster.connect() as client:
         assert client.get(b"mistake") is None
     assert len(cluster.read_voters()) == 3
+
+
+@pytest.mark.usefixtures("bucket")
+def test_recovery_from_bucket(cluster: FullCluster) -> None:
+    """The latest state is a snapshot and an hour's changes. A lost cluster has no data to archive."""
+    juju, former_id = cluster.juju, cluster.read_cluster_id()
+    juju.integrate("etcd:s3-parameters", PROVIDER)
+    cluster.wait(lambda status: "verified snapshot" in read_message(status))
+    cluster.change_keys(CHANGES)
+    cluster.saved_count = len(cluster.writer.acknowledged)
+    with cluster.connect() as client:
+        client.put(b"last", b"change")
+        revision = client.status().revision
+    leader = leader_of(juju.status())
+    wait_for(lambda: reaches(juju, leader, revision), 300, "the bucket has the changes")
+    with cluster.measure("recovery from a bucket") as undone:
+        cluster.restore(former_id, undone, revision=revision, **{"skip-backup": True})
+    with cluster.connect() as client:
+        assert client.get(b"last") == b"change"
 
 
 def test_costs_grow_no_faster_than_the_data(costs: Costs) -> None:
