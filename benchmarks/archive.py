@@ -1,5 +1,7 @@
 """``./run bench archive``: what archiving costs a busy cluster, and how long its changes take to restore.
 
+This is a tool for developers: the manual has none of its figures.
+
 Writes: 256 puts at a time on one member of raftkvd, in turns without and with ``raftkvctl archive``;
 measured is processor time, which other programs change less than the rate. Restores: a snapshot of a million keys, alone and with a million
 changes after it. Writes ``build/bench/archive.md``.

@@ -1,5 +1,7 @@
 """``./run bench one-put``: what the time of one put is spent on, when a single client writes.
 
+This is a tool for developers: the manual has none of its figures.
+
 Three members of each engine, and a third side that shows what is left to gain: three processes that do
 only what any replicated log has to do. The first sends the request to the other two, all of them append it
 to a file and sync, and the first answers once one of the others has. Rounds alternate. Writes

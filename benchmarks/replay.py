@@ -1,5 +1,7 @@
 """``./run bench replay``: time, disk and memory of a restore as the archived changes grow.
 
+This is a tool for developers: the manual has none of its figures.
+
 Writes ``build/bench/replay.md``.
 """
 

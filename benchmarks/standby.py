@@ -1,5 +1,7 @@
 """``./run bench standby``: what a standby costs its primary, and whether it keeps up.
 
+This is a tool for developers: the manual has none of its figures.
+
 Measures processor time of each member per put, not puts per second: on a machine where primary, standby
 and clients share the processors, a standby would otherwise be charged with its own work. Each figure is
 the median of several rounds, in turns with the standby stopped and with it running. Writes
@@ -100,7 +102,7 @@ def compare(directory: Path, size: int, count: int, rounds: int) -> str:
 
 def main() -> None:
     """Measure and write the report."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--puts", type=int, default=16000)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--out", type=Path, default=REPORTS / "standby.md")
