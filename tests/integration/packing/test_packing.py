@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from tests.kit.builds import COMPILED_TREE
+from tests.kit.pythons import run_tests
 from tests.kit.sweeps import weekly_after_first
 from tests.runner.programs import PYTHONS
 
@@ -112,7 +113,7 @@ def test_charmcraft_builds_for_every_base(charm: Path) -> None:
 )
 @pytest.mark.long
 def test_charmcrafts_recipe_builds_the_charm(tmp_path: Path, program: str, has_gcc: bool) -> None:
-    """Run the recipe as charmcraft does: with Ubuntu's Python and no other package."""
+    """Run the recipe as charmcraft does: with Ubuntu's Python and no other package. Then use its engine."""
     find = [program, "-c", "import ensurepip, sys; print(sys.executable)"]
     try:
         python = subprocess.run(find, capture_output=True, text=True, check=True).stdout.strip()
@@ -142,6 +143,11 @@ def test_charmcrafts_recipe_builds_the_charm(tmp_path: Path, program: str, has_g
     compiled = {name for name in built if re.match(f"engine/compiled/raftkv-.*-{tag}-many", name)}
     assert len(compiled) == has_gcc
     assert built - compiled == {name for name in names if not name.endswith("/")}
+    for name in compiled:
+        with zipfile.ZipFile(install / name) as wheel:
+            wheel.extractall(tmp_path / "engine")
+        variables = {"ENGINE_BUILD": "compiled", "ENGINE_SOURCES": str(tmp_path / "engine")}
+        assert run_tests(program, "tests/conformance/api/test_api.py", **variables) == 0
 
 
 @pytest.mark.parametrize(
