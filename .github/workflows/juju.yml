@@ -25,6 +25,11 @@ jobs:
         run: |
           sudo snap install --classic concierge
           sudo concierge prepare --preset machine --juju-channel ${{ matrix.juju }}/stable
+      - name: Pack the charm that users get
+        run: |
+          charmcraft pack --platform "${{ matrix.base }}:amd64"
+          mv -- *.charm "$RUNNER_TEMP/etcd.charm"
       - run: ./run test-juju
         env:
+          JUJU_CHARM: ${{ runner.temp }}/etcd.charm
           JUJU_BASE: ${{ matrix.base }}

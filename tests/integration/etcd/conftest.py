@@ -20,7 +20,9 @@ from tests.kit.builds import IS_COMPILED
 
 ROOT = Path(__file__).resolve().parents[3]
 INTERPRETED = ROOT / "dist/etcd-interpreted.charm"
-ETCD = ROOT / "dist/etcd.charm" if IS_COMPILED else INTERPRETED
+GIVEN = os.environ.get("JUJU_CHARM", "")
+"""A charm that was packed elsewhere, as by charmcraft. It must run the compiled engine."""
+ETCD = ROOT / (GIVEN or "dist/etcd.charm") if GIVEN or IS_COMPILED else INTERPRETED
 EASYRSA = ROOT / "dist/easyrsa.charm"
 CONSUMER = ROOT / "dist/etcd-consumer.charm"
 AUTHORITY = ROOT / "dist/csr-authority.charm"

@@ -18,7 +18,7 @@ import pytest
 
 from kvclient import Client, RequestError
 from tests.integration.etcd.applications import TENANT_HOME, fetch_files, pack_agent, proxied
-from tests.integration.etcd.conftest import BUCKET, BUNDLE, CONSUMER, EASYRSA, ETCD, TENANT
+from tests.integration.etcd.conftest import BUCKET, BUNDLE, CONSUMER, EASYRSA, ETCD, GIVEN, TENANT
 from tests.integration.etcd.controller import BASE, IS_LOCAL, OWN_BASE
 from tests.integration.etcd.programs import read_programs
 from tests.integration.etcd.stories import (
@@ -31,6 +31,7 @@ from tests.integration.etcd.stories import (
 )
 from tests.integration.etcd.sweep import Sweep
 from tests.kit.bucket_server import find_own_address, serve_bucket
+from tests.kit.builds import IS_COMPILED, LIBRARY
 from tests.kit.releases import LAST_RELEASE, pack_release
 from tests.kit.sweeps import FIRST_SEED
 from tests.kit.waiting import wait_for
@@ -128,6 +129,15 @@ def test_the_last_release_is_refreshed(juju, release, writer):
         assert (
             "raftkv.server.workers" in juju.exec("systemctl status -l raftkvd", unit=unit).stdout
         )
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not (GIVEN or IS_COMPILED), reason="this run is of the interpreted charm")
+@pytest.mark.usefixtures("keys")
+def test_every_unit_runs_the_compiled_engine(juju):
+    maps = "cat /proc/$(systemctl show -p MainPID --value raftkvd)/maps"
+    for unit in juju.status().apps["etcd"].units:
+        assert LIBRARY in juju.exec(maps, unit=unit).stdout, unit
 
 
 def test_the_data_is_on_the_attached_storage_and_keys_are_private(juju, keys):
