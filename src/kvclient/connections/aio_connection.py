@@ -288,7 +288,8 @@ class AsyncConnection(asyncio.Protocol):
     ) -> bytes:
         """One call: the answer's message, which has to begin in time; ``whole_s`` is for all of it.
 
-        While other calls are answered, a write may take all of the time: nobody else is asked.
+        On a new connection, or while other calls are answered, a write may take all of the time: nobody
+        else is asked.
 
         Raises:
             RequestError: the server answered with an error.
@@ -305,7 +306,7 @@ class AsyncConnection(asyncio.Protocol):
             try:
                 return await self._first_message(stream, began_s + timeout_s, until_s)
             except asyncio.TimeoutError:
-                if not is_write or self._answered_at_s < sent_s:
+                if not is_write or 0 < self._answered_at_s < sent_s:
                     raise
                 return await self._first_message(stream, until_s, until_s)
         except asyncio.TimeoutError:

@@ -5,7 +5,8 @@ argument. The rules:
 
 - What is left of the call's time is shared by the endpoints not yet asked in this round, so one
   that is silent cannot use it all up. One that has begun to answer may use all that is left.
-- So may one that was sent a write, if it answered before: after a write nobody else is asked.
+- So may one that was sent a write, if it answered before or has just greeted a new connection: after a write nobody
+  else is asked.
 - An endpoint that did not look at a request is asked again at once, over another connection if it
   leaves this one; if it does so twice, like one that cannot answer.
 - A write whose outcome is unknown ends the call; only the caller knows whether a retry is safe.
@@ -156,7 +157,7 @@ class Attempts:
     ) -> None:
         self._preference = preference if only is None else Preference((only,))
         self._deadline_s = deadline_s
-        self._is_write = is_write
+        self.is_write = is_write
         self._begin_round()
         self._problem: Unavailable | None = None
         self._is_again = False
@@ -177,7 +178,7 @@ class Attempts:
             preference = self._preference
             is_proven = preference.is_proven and preference.endpoint == endpoint
             return Ask(
-                endpoint, share_s, left_s if self._is_write and is_proven else share_s, left_s
+                endpoint, share_s, left_s if self.is_write and is_proven else share_s, left_s
             )
         if self._problem is not None and not self._unasked and self._all_permanent:
             raise self._problem
@@ -206,7 +207,7 @@ class Attempts:
             return
         endpoint = self._unasked.pop(0)
         self._all_permanent = self._all_permanent and error.is_permanent
-        if self._is_write and error.is_ambiguous:
+        if self.is_write and error.is_ambiguous:
             self._preference.leave(endpoint)
             raise error
 

@@ -270,7 +270,7 @@ class Session(Calls):
                 time.sleep(step.seconds)
                 continue
             try:
-                answer = self._ask(idle, step, path, body, metadata)
+                answer = self._ask(idle, step, path, body, metadata, is_write=attempts.is_write)
             except Unavailable as error:
                 attempts.failed(error)
             else:
@@ -278,14 +278,23 @@ class Session(Calls):
                 return answer
 
     def _ask(
-        self, idle: IdleConnections, step: Ask, path: bytes, body: bytes, metadata: Metadata
+        self,
+        idle: IdleConnections,
+        step: Ask,
+        path: bytes,
+        body: bytes,
+        metadata: Metadata,
+        *,
+        is_write: bool,
     ) -> bytes:
         """One attempt, over a connection that no other thread has meanwhile."""
         began_s = time.monotonic()
-        connection = idle.take(step.endpoint) or self._dial(step.endpoint, step.share_s)
+        reused = idle.take(step.endpoint)
+        connection = reused or self._dial(step.endpoint, step.share_s)
         try:
             step = step.connected(time.monotonic() - began_s)
-            answer = connection.unary(path, body, step.begin_s, metadata, whole_s=step.left_s)
+            begin_s = step.left_s if is_write and reused is None else step.begin_s
+            answer = connection.unary(path, body, begin_s, metadata, whole_s=step.left_s)
         except KvClientError:
             if connection.is_closed:
                 idle.close_unused_since(step.endpoint, began_s)

@@ -1,6 +1,8 @@
 """A voter whose log does not sync is reported, and no change of voters relies on it (ADR 10)."""
 
+import asyncio
 import json
+import signal
 import subprocess
 import sys
 import time
@@ -11,12 +13,12 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from etcdwire.soundness import LOG_SYNC_STALLED, UNSOUND_S
-from kvclient import Client, KvClientError
+from kvclient import AsyncClient, Client, KvClientError
 from raftkv.server.startup.join import fetch_members
 from tests.integration.daemon.server.disks.test_disk_full import fill
 from tests.kit.disks import small_disk
 from tests.kit.releases import LAST_RELEASE, unpack_release
-from tests.kit.servers import SOURCES, Cluster
+from tests.kit.servers import SOURCES, Cluster, free_ports
 from tests.kit.slow_syncs import Disk
 from tests.kit.waiting import wait_for
 
@@ -196,3 +198,32 @@ def test_members_of_the_last_release_take_part(tmp_path, released):
                 remove(cluster, "m1")
         remove(cluster, "m2", asked=1)
         put(cluster, "two are left")
+
+
+def put_first(kind, endpoints, timeout_s):
+    """Make the first call of a new client."""
+
+    async def put_async():
+        async with AsyncClient(endpoints, timeout_s=timeout_s) as client:
+            await client.put("k", kind)
+
+    if kind == "asyncio":
+        asyncio.run(put_async())
+    else:
+        with Client(endpoints, timeout_s=timeout_s) as client:
+            client.put("k", kind)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["blocking", "asyncio"])
+def test_a_first_write_waits_for_slow_disks_and_passes_a_frozen_member(tmp_path, kind):
+    """Each of these 30 endpoints has a second of the client's time."""
+    unused = [f"http://127.0.0.1:{port}" for port in free_ports(27)]
+    with running(tmp_path) as (cluster, disks):
+        for disk in disks:
+            disk.slow_down(1.5)
+        put_first(kind, cluster.endpoints + unused, 30)
+        for disk in disks:
+            disk.heal()
+        cluster.members[2].signal_all(signal.SIGSTOP)
+        put_first(kind, cluster.endpoints[::-1] + unused, 30)
