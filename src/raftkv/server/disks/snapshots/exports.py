@@ -10,6 +10,7 @@ import tempfile
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,8 @@ from raftkv.server.process.large_files import remove
 
 CHUNK_BYTES: Final = 256 << 10
 CHUNKS_AHEAD: Final = 4
+STALL_S: Final = 60.0
+"""An export is given up if its file has not grown between two looks that are this far apart."""
 _SCRATCH: Final = "/var/tmp"  # noqa: S108 - for a private directory; /tmp is often in memory
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 Deliver = Callable[[SnapshotSource | ApiError], None]
@@ -82,6 +85,8 @@ class Exports:
         self._turn = asyncio.Semaphore(1)
         self._tasks: set[asyncio.Task[None]] = set()
         self._number = 0
+        self._target = member
+        """The file that was begun last."""
 
     def start(self, deliver: Deliver) -> Callable[[], object]:
         """Write all that is applied now, and hand it over; returns what gives it up."""
@@ -91,22 +96,43 @@ class Exports:
         return task.cancel
 
     async def _run(self, deliver: Deliver) -> None:
-        async with self._turn:
-            found: SnapshotSource | ApiError
-            try:
-                found = await self._export() or await self._export_moved()
-            except (OSError, WriterError) as error:
-                found = ApiError(Code.UNAVAILABLE, f"raftkv: cannot write a snapshot: {error}")
-        if isinstance(found, ApiError):
+        writing = asyncio.create_task(self._write_in_turn())
+        found: SnapshotSource | ApiError
+        try:
+            await self._wait_while_growing(writing)
+            found = writing.result()
+        except (OSError, WriterError) as error:
+            found = ApiError(Code.UNAVAILABLE, f"raftkv: cannot write a snapshot: {error}")
             _LOG.warning("%s", found)
+        finally:
+            writing.cancel()  # and no wait: a hung disk keeps even a killed writer
         deliver(found)
+
+    async def _write_in_turn(self) -> FileSnapshot:
+        async with self._turn:
+            return await self._export() or await self._export_moved()
+
+    async def _wait_while_growing(self, writing: asyncio.Task[FileSnapshot]) -> None:
+        """The client gets keepalives meanwhile, so it would wait for a hung disk for ever."""
+        last = None
+        while not (await asyncio.wait([writing], timeout=STALL_S))[0]:
+            target, size_bytes = self._target, 0
+            with suppress(OSError, asyncio.TimeoutError):
+                size_bytes = await asyncio.wait_for(
+                    asyncio.to_thread(os.path.getsize, target), STALL_S
+                )
+            if last == (target, size_bytes) and not writing.done():
+                raise WriterError(
+                    f"the disk has taken nothing for {STALL_S:g} s: ask another member"
+                )
+            last = target, size_bytes
 
     async def _export(self) -> FileSnapshot | None:
         """Write into the member's directory; None if its files have moved."""
         if not await asyncio.to_thread(self._watch.is_in_place):
             return None
         self._number += 1
-        target = self._member / f"{EXPORT_PREFIX}{os.getpid()}-{self._number}"
+        target = self._target = self._member / f"{EXPORT_PREFIX}{os.getpid()}-{self._number}"
         try:
             await self._snapshots.write("export", target)
             return await asyncio.to_thread(FileSnapshot, target)
@@ -120,7 +146,7 @@ class Exports:
     async def _export_moved(self) -> FileSnapshot:
         parent = _SCRATCH if "TMPDIR" not in os.environ and os.access(_SCRATCH, os.W_OK) else None
         with tempfile.TemporaryDirectory(prefix="raftkv-", dir=parent) as scratch:
-            target = Path(scratch) / "snapshot"
+            target = self._target = Path(scratch) / "snapshot"
             await self._snapshots.export_moved(target)
             return FileSnapshot(target)
 
