@@ -94,9 +94,17 @@ def test_etcd_names_the_cause_and_a_remedy_that_keeps_every_write(tmp_path):
             operator.juju.run("etcd/leader", "rebuild-cluster", {"confirm": cluster_id})
 
 
+ENFORCE_LIMITS = (
+    "! mountpoint -q /sys/fs/cgroup/memory "
+    "|| { mount -o remount,bind,rw /sys/fs/cgroup/memory && systemctl daemon-reexec; }"
+)
+"""Where the host has cgroup v1, a container gets that hierarchy read-only, and its limits do nothing."""
+
+
 @pytest.mark.weekly
 def test_a_member_that_runs_out_of_memory_names_its_limit(tmp_path):
     with deploy("raftkv", 1, tmp_path, **{"memory-limit": "200M"}) as operator:
+        operator.step(ENFORCE_LIMITS)
         operator.step("systemctl set-property --runtime $SERVICE MemoryMax=12M MemorySwapMax=0")
         operator.step("systemctl restart --no-block $SERVICE")
         operator.wait_blocked("raise memory-limit, which is 200M")
