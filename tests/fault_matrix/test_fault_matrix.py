@@ -11,21 +11,9 @@ from tests.fault_matrix.outcomes import Outcome, judge_requests, list_worse
 from tests.fault_matrix.recordings import format_result, read_recordings
 from tests.kit.releases import LAST_RELEASE
 
-WEEKLY = {
-    "slow-syncs/follower", "stalled-disk/follower", "thin-link/follower", "thin-link/leader",
-    "mute/follower", "deaf/follower", "silent-link/follower", "silent-link/all", "starved/follower",
-    "large-puts/follower",
-}  # fmt: skip
-"""The gate has no time for these. A cell that has ever failed does not belong here."""
 
-
-@pytest.mark.parametrize(
-    "cell",
-    [
-        pytest.param(one, marks=pytest.mark.weekly if one in WEEKLY else pytest.mark.long)
-        for one in CELLS
-    ],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("cell", CELLS)
 def test_no_client_fares_worse(cell, tmp_path):
     result = run_cell(cell, tmp_path)
     print(cell, format_result(result))
@@ -42,7 +30,7 @@ def test_no_client_fares_worse(cell, tmp_path):
 
 def test_every_cell_is_recorded_for_etcd_and_the_last_release():
     recordings = read_recordings()
-    assert set(recordings) == set(CELLS) >= WEEKLY | {cell for cell, _ in ACCEPTED}
+    assert set(recordings) == set(CELLS) >= {cell for cell, _ in ACCEPTED}
     assert all({"etcd", LAST_RELEASE} <= set(engines) for engines in recordings.values())
 
 
