@@ -176,7 +176,7 @@ class Member:
         peers: Any = SimpleNamespace(
             metrics=self.metrics,
             membership=self.membership,
-            _incoming=defaultdict(list),
+            _incoming=defaultdict(dict),
             _told={},
             _links={},
         )
