@@ -223,7 +223,7 @@ class _Daemon:
         ]
         if self._config.workers_count:
             self._start_workers(planes, contexts)
-        self._peers.use(contexts.peer_guard, contexts.members)
+        self._peers.use(contexts.peer_guard, contexts.client_guard, contexts.members)
         self._contexts = contexts
         await self._listen("peer", "metrics")
         if opened.member_id not in member.driver.membership.members:
@@ -339,7 +339,7 @@ class _Daemon:
         """Use certificate files that changed; clients that are still accepted stay connected."""
         self._contexts = contexts
         self._member.peers.use_context(contexts.dial)
-        self._peers.use(contexts.peer_guard, contexts.members)
+        self._peers.use(contexts.peer_guard, contexts.client_guard, contexts.members)
         for listener in self._listeners:
             listener.use(contexts.peer if listener.plane == "peer" else contexts.client)
         for group in self._groups:

@@ -40,12 +40,14 @@ class PeerConnections:
         self.make_plain = make_plain
         self.open: set[PeerConnection] = set()
         self.guard = Guard()
+        self.client_guard = Guard()
         self.is_closed = False
         self._members: list[ssl.SSLContext] = []
 
-    def use(self, guard: Guard, members: ssl.SSLContext | None) -> None:
+    def use(self, guard: Guard, client_guard: Guard, members: ssl.SSLContext | None) -> None:
         """Ask for this from now on, also of those who are connected."""
         self.guard = guard
+        self.client_guard = client_guard
         if members is not None:
             # A handshake under way may still end with the former one.
             self._members = [*self._members[-1:], members]
@@ -85,6 +87,7 @@ class PeerConnection(asyncio.Protocol):
         self._reader: FrameReader | None = None
         self._incoming: Incoming | None = None
         self._is_refused = False
+        self._may_be_client = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Wait for the introduction."""
@@ -93,6 +96,9 @@ class PeerConnection(asyncio.Protocol):
         self._deadline = asyncio.get_running_loop().call_later(
             INTRODUCTION_TIMEOUT_S, transport.abort
         )
+        tls = transport.get_extra_info("ssl_object")
+        is_caller = tls is not None and tls.server_side
+        self._may_be_client = is_caller and not self._group.is_member_context(tls)
         self._group.open.add(self)
         self.close_if_refused(is_new=True)
 
@@ -119,6 +125,8 @@ class PeerConnection(asyncio.Protocol):
             return
         tls = transport.get_extra_info("ssl_object")
         reason = self._group.guard.refusal(tls)
+        if not reason and self._may_be_client:  # proxies ask for the members on this port
+            reason = self._group.client_guard.find_revocation(tls)
         if not reason:
             return
         _LOG.warning("rejected a peer connection: %s", reason)

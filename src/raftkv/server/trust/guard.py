@@ -52,11 +52,24 @@ class Guard:
             return f"client certificate is not valid for {' or '.join(self._hosts)}"
         if self._check is None:
             return ""
+        if reason := self.find_revocation(tls):
+            return reason
+        if name == ROOT and not self._check.may_be_root(tls.getpeercert(binary_form=True) or b""):
+            return f"CN {ROOT!r} is reserved to another authority"
+        return ""
+
+    def find_revocation(self, tls: ssl.SSLObject | None) -> str:
+        """Why the revocation list refuses this caller; empty when it does not."""
+        if self._check is None or tls is None:
+            return ""
+        certificate: dict[str, Any] = tls.getpeercert() or {}
+        if not certificate:
+            return ""
         own = tls.getpeercert(binary_form=True) or b""
         try:
             authorities = _list_authorities(tls)
         except (ValueError, ssl.SSLError):  # OpenSSL passes over one that it does not need
-            return f"a certificate behind that of {name!r} cannot be read"
+            return f"a certificate behind that of {common_name_of(certificate)!r} cannot be read"
         for shown, encoded in ((certificate, own), *authorities):
             digits = shown["serialNumber"]
             is_cut = digits.endswith("\\\n")  # ``ssl`` shows the first 35 bytes
@@ -65,8 +78,6 @@ class Guard:
                 return f"the serial number of {common_name_of(shown)!r} cannot be read"
             if self._check.is_revoked(common_name_of(shown, "issuer"), serial):
                 return f"certificate serial {serial:x} of {common_name_of(shown)!r} is revoked"
-        if name == ROOT and not self._check.may_be_root(own):
-            return f"CN {ROOT!r} is reserved to another authority"
         return ""
 
 

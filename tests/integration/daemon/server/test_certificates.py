@@ -233,6 +233,23 @@ def test_a_revoked_certificate_is_refused_and_disconnected(server: Server) -> No
     assert "was due on" in server.log()
 
 
+def test_a_revoked_client_learns_nothing_on_the_peer_port(server: Server) -> None:
+    url, proxy = server.process.peer_url, server.clients.issue("proxy")
+    with (
+        contextlib.closing(server.connect(server.somebody, url=url)) as revoked,
+        contextlib.closing(server.connect(proxy, url=url)) as valid,
+    ):
+        assert ask(revoked, "/members") == 200
+        server.crl.write_bytes(server.clients.revoke(SERIAL))
+        wait_for(lambda: not server.is_served(server.somebody), WAIT_S, "the revocation")
+        assert not server.is_served(server.somebody, url=url, path="/members")
+        with pytest.raises((OSError, http.client.HTTPException)):
+            ask(revoked, "/members")
+        assert ask(valid, "/members") == 200
+    for files in (proxy, server.peers.issue("joiner", SERIAL)):
+        assert server.is_served(files, url=url, path="/members")
+
+
 @pytest.mark.parametrize("title", ["clients", "Clients "])
 def test_a_list_counts_however_it_writes_its_issuer(server: Server, title: str) -> None:
     """Go's ``CreateCRL`` writes printable strings where OpenSSL has written UTF-8."""
@@ -308,6 +325,30 @@ def test_clients_may_ask_the_peer_port_for_members_and_no_more(server: Server) -
     assert "raft.peer" in introduce(server, "m0")
     with pytest.raises((OSError, ssl.SSLError)):
         introduce(server, "raft.peer")
+
+
+def test_a_client_s_session_does_not_resume_as_a_member_s(server: Server) -> None:
+    """OpenSSL verifies no certificate when it resumes a session, whichever name is asked for."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.maximum_version = False, ssl.TLSVersion.TLSv1_2
+    context.load_verify_locations(server.peers.path)
+    context.load_cert_chain(*server.somebody)
+    host, port = server.process.peer_url.removeprefix("https://").split(":")
+
+    def ask_members(name: str, session: ssl.SSLSession | None) -> tuple[bytes, ssl.SSLSocket]:
+        raw = stack.enter_context(socket.create_connection((host, int(port)), timeout=5))
+        tls = stack.enter_context(context.wrap_socket(raw, server_hostname=name, session=session))
+        tls.sendall(b"GET /members HTTP/1.1\r\nHost: m0\r\n\r\n")
+        return tls.recv(12), tls
+
+    with contextlib.ExitStack() as stack:
+        answer, first = ask_members("m0", None)
+        assert answer == b"HTTP/1.1 200"
+        assert ask_members("m0", first.session)[0] == answer
+        answer = b""
+        with contextlib.suppress(OSError):
+            answer, _ = ask_members("raft.peer", first.session)
+        assert not answer.startswith(b"HTTP")
 
 
 def introduce(server: Server, server_name: str) -> str:
