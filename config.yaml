@@ -212,6 +212,13 @@ options:
     description: |
       Enable v3 authentication and role-based access control. The server uses the common name in a
       client's certificate as the user name. This option has no effect when `tls` is false.
+  reserved-prefixes:
+    type: string
+    default: ""
+    description: |
+      Comma-separated key prefixes that applications on `etcd-client` cannot get, such as
+      `/registry/`. The charm refuses a new request whose prefix overlaps one of them, as `/` does.
+      An application that already has such a prefix keeps it, and the status names it.
   enable-v2:
     type: boolean
     default: false

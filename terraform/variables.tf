@@ -113,6 +113,7 @@ variable "config" {
       "quota",
       "recovery-window",
       "remove-dead-members-after",
+      "reserved-prefixes",
       "restore-drill",
       "snapd_refresh",
       "snapshot-key",

@@ -67,6 +67,7 @@ class ClientFacts:
     """Where applications on `etcd-client` reach this unit, if that is another address."""
     public_address: str = ""
     """Where outside clients reach it, if that is another address and its certificate names it."""
+    grants: tuple[ClientGrant, ...] = ()
     refusals: tuple[ClientRefusal, ...] = ()
     drift: tuple[str, ...] = ()
     """What the cluster lacks of the access that the charm has set up."""

@@ -406,6 +406,11 @@ class Code(enum.Enum):
     PLAIN_HTTP = (Level.ACTIVE, "Clients connect without TLS.", "Set `tls=true`.")
     ZONE_UNKNOWN = (Level.ACTIVE, "No unit is in `leader-zone`.", "Correct the option.")
     CLIENT_PENDING = (Level.ACTIVE, "A related application's request is still incomplete.", "")
+    RESERVED_PREFIX_HELD = (
+        Level.ACTIVE,
+        "A related application got its prefix before `reserved-prefixes` covered it, and keeps its access.",
+        "To end that access, remove the relation.",
+    )
     BACKUP = (
         Level.ACTIVE,
         "The last snapshot and restore drill, or what the bucket still lacks.",

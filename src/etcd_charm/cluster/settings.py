@@ -85,6 +85,8 @@ class Settings:
     """Whether clients speak TLS; members among themselves always do."""
     auth_enabled: bool = True
     """Whether users and roles count; needs TLS, whose certificates name the users."""
+    reserved_prefixes: tuple[str, ...] = ()
+    """No new request on `etcd-client` may overlap them."""
     enable_v2: bool = False
     """With engine etcd: serve v2, which ignores the users of v3, while auth is on."""
     legacy_port: int = 0
@@ -268,6 +270,15 @@ def _names(value: Option) -> tuple[str, ...]:
     return tuple(sorted(set(names)))
 
 
+def _prefixes(value: Option) -> tuple[str, ...]:
+    prefixes = set(re.split(r"[\s,]+", str(value))) - {""}
+    if wrong := sorted(prefix for prefix in prefixes if re.search(r"""["'*\[\]]""", prefix)):
+        raise _UnusableError(
+            f"{wrong[0]!r} has a quote, a bracket or a wildcard: list plain prefixes, such as /registry/"
+        )
+    return tuple(sorted(prefixes))
+
+
 def _parse_size(text: str) -> int | None:
     match = _SIZE.match(text)
     return int(match[1]) * _SIZE_UNITS[match[2].upper()] if match else None
@@ -322,6 +333,7 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("early_compaction", "early-compaction", _yes_or_no),
     ("tls", "tls", _yes_or_no),
     ("auth_enabled", "auth-enabled", _yes_or_no),
+    ("reserved_prefixes", "reserved-prefixes", _prefixes),
     ("enable_v2", "enable-v2", _yes_or_no),
     ("legacy_port", "legacy-port", _whole(0, 65535)),
     ("has_insecure_http", "bind_with_insecure_http", _yes_or_no),

@@ -27,7 +27,7 @@ from etcd_charm.cluster.facts import (
     number_of,
 )
 from etcd_charm.cluster.interfaces import access_drift, expiry
-from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
+from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE, find_reserved
 from etcd_charm.cluster.interfaces.rotation import describe_progress
 from etcd_charm.cluster.isolation import find_isolation
 from etcd_charm.cluster.members import dead, refresh, repair, standing_back
@@ -505,3 +505,7 @@ def _list_clients(facts: Facts) -> Iterator[Condition]:
         if entry not in refused:
             text = f"{entry.application} (relation {entry.relation_id}) is not let in yet"
             yield Code.CLIENT_PENDING.report(f"{text}: {entry.refusal.problem}")
+    for grant in facts.clients.grants:
+        if reserved := find_reserved(grant.prefix, facts.settings):
+            text = f"{grant.user} (relation {grant.relation_id}) keeps prefix {grant.prefix!r}"
+            yield Code.RESERVED_PREFIX_HELD.report(f"{text} despite the reserved {reserved!r}")

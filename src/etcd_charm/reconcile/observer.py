@@ -80,6 +80,7 @@ class Observer:
                 users=juju.users,
                 users_gone=juju.users_gone,
                 user_ends_s=juju.user_ends_s,
+                grants=juju.grants,
                 applications_address=juju.addresses.applications,
                 public_address=public if public in engine.certificates.server_names else "",
             ),

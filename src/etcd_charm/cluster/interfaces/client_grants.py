@@ -90,6 +90,7 @@ def decide_grants(
     """
     grants = tuple(standing)
     known = {identify(grant) for grant in grants}
+    held = {(grant.relation_id, grant.prefix) for grant in grants}
 
     def rank(request: ClientRequest) -> tuple[bool, int, str]:
         is_new = identify(request.to_grant()) not in known
@@ -100,7 +101,10 @@ def decide_grants(
     verdicts = []
     for request in sorted((keep_standing(asked, grants) for asked in requests), key=rank):
         is_new = rank(request)[0]
-        refusal = request.flaw or off or _find_clash(request, granted, taken, is_new=is_new)
+        refusal = request.flaw or off
+        if (request.relation_id, request.asked.prefix) not in held:
+            refusal = refusal or _refuse_reserved(request.asked.prefix, settings)
+        refusal = refusal or _find_clash(request, granted, taken, is_new=is_new)
         if refusal is None:
             granted.append(request)
         verdicts.append(Verdict(request, refusal))
@@ -129,6 +133,22 @@ def _find_switch(settings: Settings) -> Refusal | None:
             SWITCHED_OFF,
             "etcd serves version 2, which knows nothing of users",
             "set the option enable-v2 of etcd to false",
+        )
+    return None
+
+
+def find_reserved(prefix: str, settings: Settings) -> str:
+    """Return a reserved prefix that shares keys with this one; empty if none does."""
+    reserved = settings.reserved_prefixes
+    return next((one for one in reserved if one.startswith(prefix) or prefix.startswith(one)), "")
+
+
+def _refuse_reserved(prefix: str, settings: Settings) -> Refusal | None:
+    if reserved := find_reserved(prefix, settings):
+        return Refusal(
+            OVERLAPPING,
+            f"prefix {prefix!r} overlaps the reserved {reserved!r}",
+            "ask for another prefix, or change the option reserved-prefixes of etcd",
         )
     return None
 

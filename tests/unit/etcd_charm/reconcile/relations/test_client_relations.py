@@ -16,10 +16,11 @@ from etcd_charm.cluster.clients import UserSpec
 from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.interfaces.client_grants import ClientRequest, decide_grants
 from etcd_charm.cluster.interfaces.client_messages import Asked, NotUnderstood, decode_requests
-from etcd_charm.cluster.settings import Settings
+from etcd_charm.cluster.settings import Settings, load_settings
 from etcd_charm.reconcile.relations import credentials
 from etcd_charm.reconcile.relations.credentials import now
 from etcd_charm.workload.certificates import UnfitCertificate, make_authority, read_client
+from tests.kit.pages import read_commands
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.reconcile.actions.test_actions import run_action
 from tests.unit.etcd_charm.reconcile.test_reconcile_hooks import change, with_peers
@@ -472,6 +473,56 @@ def test_the_first_of_two_applications_with_one_name_or_overlapping_prefixes_win
     assert "'first'" in same.read_refusal(state)
     assert "(and 1 more)" in state.app_status.message
     assert first.read(state)["username"] == "first"
+
+
+def test_the_guide_for_kubernetes_keeps_applications_from_its_keys(bench):
+    (command,) = read_commands("docs/how-to/etcd-for-kubernetes.md")
+    config = dict([command.removeprefix("juju config etcd ").split("=")])
+    b = bench()
+    greedy, modest = Requirer(0, "greedy", "/"), Requirer(1, "modest", "/registry-cache/")
+    state = relate(b, change(b.found(), config=config), greedy, modest)
+    assert "prefix '/' overlaps the reserved '/registry/'" in greedy.read_refusal(state)
+    assert "reserved-prefixes" in state.app_status.message
+    assert [user.name for user in b.engine.access[-1].users] == ["modest"]
+    assert "username" not in greedy.read(state)
+
+
+def test_an_application_keeps_a_prefix_that_is_reserved_later(bench):
+    b = bench()
+    app = Requirer(0, prefix="/")
+    state = change(relate(b, b.found(), app), config={"reserved-prefixes": "/registry/"})
+    state = b.wake(b.run(b.context.on.config_changed(), state))
+    assert app.read(state)["username"] == "app"
+    assert b.engine.access[-1].users == (UserSpec("app", "etcd-client:app", ("/",)),)
+    assert isinstance(state.app_status, testing.ActiveStatus)
+    assert "keeps prefix '/' despite the reserved '/registry/'" in state.app_status.message
+
+
+@pytest.mark.parametrize(
+    ("prefix", "user", "is_granted"),
+    [
+        ("/registry/held/", "app", True),
+        ("/registry/held/", "renamed", True),
+        ("/registry/", "app", False),
+        ("/registry/secrets/", "app", False),
+        ("/reg", "app", False),
+        ("/rollingops/a/b/", "app", False),
+        ("/rollingops/c/", "app", True),
+        ("registry/", "app", True),
+    ],
+)
+def test_a_standing_grant_opens_no_other_reserved_key(prefix, user, is_granted):
+    settings, _ = load_settings({"reserved-prefixes": "/rollingops/a/, /registry/,"})
+    held = ClientRequest(1, "app", Asked("", "/registry/held/", ""), "app", "CERT", "signer")
+    request = dataclasses.replace(held, asked=Asked("", prefix, ""), user=user)
+    (verdict,) = decide_grants([request], [held.to_grant()], (), settings)
+    assert (verdict.refusal is None) is is_granted
+
+
+@pytest.mark.parametrize("text", ["/registry/*", '["/registry/"]', "'/registry/'"])
+def test_a_pattern_that_would_reserve_nothing_is_a_wrong_option(text):
+    _, (problem,) = load_settings({"reserved-prefixes": text})
+    assert "list plain prefixes" in problem.reason
 
 
 @pytest.mark.parametrize("is_reversed", [False, True])
