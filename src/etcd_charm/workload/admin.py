@@ -17,7 +17,7 @@ from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
 from etcdwire.errors import NOT_CAPABLE
 from etcdwire.own_services.standby import LEADER_ONLY
-from kvclient import Client, KvClientError, Member, RequestError
+from kvclient import Client, ClientTLS, KvClientError, Member, RequestError
 from kvclient.methods.promotion import is_unanswered, is_unbegun, promote_standby
 
 PROMOTE_TIMEOUT_S = 60.0
@@ -50,8 +50,8 @@ _Answer = TypeVar("_Answer")
 class Admin:
     """Asks and changes the cluster."""
 
-    def __init__(self, paths: Paths) -> None:
-        self.tls = member_metrics.load_tls(paths)
+    def __init__(self, paths: Paths, tls: ClientTLS | None = None) -> None:
+        self.tls = tls or member_metrics.load_tls(paths)
         self._certificate = paths.admin / "root.crt"
 
     def _connect(self, url: str, timeout_s: float) -> Client:

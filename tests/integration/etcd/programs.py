@@ -16,9 +16,8 @@ from tests.kit.servers import NEWEST, ROOT
 
 DIGEST = "engine/digest"
 AS_MEMBER = "'etcd.conf.yml' in ' '.join(__import__('sys').argv)"
-RESTARTS = (
-    "(p := __import__('pathlib').Path(__import__('sys').argv[-1] + '.ran')).exists() or p.touch()"
-)
+RESTARTS = "__import__('os').path.exists(__import__('sys').argv[-1][:-10] + 'data/member')"
+"""A scratch member has its data beside `member.yml`."""
 PUT = ("raftkv/api/v3/kv.py", "put")
 DEFECTS = {
     "sound": (*PUT, "pass"),

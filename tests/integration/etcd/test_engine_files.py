@@ -21,6 +21,7 @@ from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access
 from etcd_charm.cluster.interfaces.tls import ServerMaterial
 from etcd_charm.cluster.settings import Settings
+from etcd_charm.workload import temporary_member
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import restoring, snapshots, v2_keys
 from etcd_charm.workload.certificates import KeyPair, issue_leaf, make_authority, read_client
@@ -266,16 +267,18 @@ def ask_restored_as_stranger(
     ask: Callable[[Client], object],
 ) -> list[object]:
     """Return what a client without a user finds out from the restored data."""
-    admin, wanted = started
+    _, wanted = started
     machine, _ = restore_snapshot(started, save_snapshot(started, tmp_path), tmp_path, access)
     stranger = issue_leaf(
         wanted.authorities.client, "bob", (), dt.datetime.now(dt.timezone.utc), serves=False
     )
     (tmp_path / "bob.pem").write_text(stranger.certificate + stranger.key)
-    tls = ClientTLS(admin.tls.ca_file, *[str(tmp_path / "bob.pem")] * 2)
+    # The temporary member stands in for the serving one, which trusts the client CA.
+    monkeypatch.setattr(temporary_member, "make_authority", lambda *_: wanted.authorities.client)
     seen: list[object] = []
 
-    def look(_: restoring.Machine, url: str, __: Access | None) -> str:
+    def look(own: Admin, url: str, _: Access | None) -> str:
+        tls = ClientTLS(own.tls.ca_file, *[str(tmp_path / "bob.pem")] * 2)
         with Client([url], tls=tls) as client:
             seen.append(ask(client))
         return ""
@@ -399,9 +402,9 @@ def test_restored_data_has_its_keys_of_v2_and_no_former_alarms_before_anything_s
     report = restoring.prepare_restore(machine, wanted, None, options)
     seen = []
 
-    def look(_: restoring.Machine, url: str, __: Access | None) -> str:
-        with Client([url], tls=admin.tls) as client:
-            nodes = (v2_keys.read_tree(url, admin.tls) or {}).get("nodes", [])
+    def look(own: Admin, url: str, _: Access | None) -> str:
+        with Client([url], tls=own.tls) as client:
+            nodes = (v2_keys.read_tree(url, own.tls) or {}).get("nodes", [])
             seen.append((client.alarm_list(), [node["value"] for node in nodes]))
         return ""
 
@@ -412,6 +415,7 @@ def test_restored_data_has_its_keys_of_v2_and_no_former_alarms_before_anything_s
     assert (json.loads(report.v2_left.read_text()) if report.v2_left else None) == (
         None if serves_v2 else TREE
     )
+    assert serves_v2 or report.v2_left.stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.parametrize(

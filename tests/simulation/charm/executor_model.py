@@ -149,9 +149,9 @@ class ExecutorModel(WholeModel):
             "local.Admin": lambda _: self.api(self),
             "local.Upkeep": lambda *_: self.api(self),
             "member_metrics.fetch": lambda *_: b"",
-            "probes.has_leader": lambda _: self.scratch_defect not in ("crashes", "hangs"),
-            "probes.exercise": lambda _: FAULTS.get(self.scratch_defect),
-            "probes.read_back": lambda _: None,
+            "probes.has_leader": lambda *_: self.scratch_defect not in ("crashes", "hangs"),
+            "probes.exercise": lambda *_: FAULTS.get(self.scratch_defect),
+            "probes.read_back": lambda *_: None,
             "probes.check_member": self._check_member,
             "probes.count_internal_errors": lambda *_: self.here.internal_errors,
         }
@@ -181,10 +181,10 @@ class ExecutorModel(WholeModel):
     @contextmanager
     def _run_scratch(self, command: Sequence[str], log: Path, *_: Any, **__: Any) -> Iterator[Any]:
         self.scratch_defect = read_defect(command[0], is_member=False)
-        data = log.with_name("data")
+        data = log.with_name("data") / "member"
         if self.scratch_defect == "forgets" and data.exists():
             self.scratch_defect = "crashes"
-        data.mkdir(exist_ok=True)
+        data.mkdir(parents=True, exist_ok=True)
         log.write_text("out of order")
         yield lambda: self.scratch_defect != "crashes"
 

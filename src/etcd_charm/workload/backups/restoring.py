@@ -5,27 +5,24 @@ of the old one and starts it; when that does not serve, the old one goes back. W
 is in the memory file before the next effect, so that a hook that died half-way is simply repeated.
 """
 
-import datetime as dt
 import json
 import logging
 import shutil
-import socket
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import Access
 from etcd_charm.cluster.operations.restore.state import RESTORER, Event, Phase, RestoreFacts
+from etcd_charm.workload import temporary_member
 from etcd_charm.workload.admin import Admin, ask_revision, read_roles
 from etcd_charm.workload.backups import snapshots, v2_keys
 from etcd_charm.workload.backups.time_limits import extend_limit
-from etcd_charm.workload.certificates import issue_leaf
 from etcd_charm.workload.cluster_view import is_fence
 from etcd_charm.workload.engines.install import install_own_build
 from etcd_charm.workload.engines.interface import (
@@ -36,9 +33,9 @@ from etcd_charm.workload.engines.interface import (
     RestoreReport,
     Wanted,
 )
-from etcd_charm.workload.engines.service import Service, find_reason
+from etcd_charm.workload.engines.service import Service
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.paths import USER, Paths
+from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import (
     RestoreProgress,
     SharedState,
@@ -157,8 +154,6 @@ def prepare_restore(
     except NeedsOperator:
         _drop_prepared(home, options.restore_id)
         raise
-    fresh.chmod(0o700)
-    host.change_owner(fresh, USER, USER)
     memory = RestoreProgress(
         restore_id=options.restore_id,
         token=options.token,
@@ -257,7 +252,7 @@ def _make_and_prove(
         tree = content.v2_keys if v2_target is not None else None
         proof = prove(machine, making.target, wanted, access, tree)
         if tree is not None and v2_target is not None and proof.lacks_v2:
-            shutil.copyfile(tree, v2_target)
+            host.write_file(v2_target, tree.read_bytes(), mode=0o600)
     return replace(proof, is_copy=content.is_copy)
 
 
@@ -295,6 +290,7 @@ def _plan_throw_away(machine: Machine, storage: Path | None, source: Path) -> It
     host.ensure_directory(home, mode=0o755)
     _drop_folders(home, UNPACKED)
     with tempfile.TemporaryDirectory(dir=home, prefix=UNPACKED) as directory:
+        temporary_member.let_pass(Path(directory))
         data = Path(directory) / "data"
         yield Making(source, data, "verification", None, True, VERIFIED_COPIES, LOG_BYTES)
 
@@ -308,8 +304,7 @@ def prove(
 ) -> Proof:
     """Run a throw-away member on a data directory, on loopback; return what it says of itself.
 
-    It serves TLS, whatever the option `tls` says, so that it is asked as
-    `root`: with users in the data no client could ask it for its revision and hash.
+    The data belongs to the service's user afterwards.
 
     With `access` the data gets these users, and that switch of auth. Otherwise, until the Juju leader
     sees to that, data without users would be open to every certificate, and data with users would let
@@ -329,42 +324,23 @@ def _run_member(
 ) -> Iterator[tuple[str, ClientTLS, Proof]]:
     """Give the URL of a throw-away member once it leads, how to reach it, and what it says."""
     wait_s, hash_s = extend_limit(PROOF_WAIT_S, data), extend_limit(PROOF_CALL_S, data)
-    client_port, peer_port = find_ports(2)
-    with tempfile.TemporaryDirectory(prefix=PROOF) as directory:
-        security = _make_security(machine.paths, wanted, Path(directory))
-        client_url = f"{'https' if security else 'http'}://127.0.0.1:{client_port}"
-        peer_url = f"http://127.0.0.1:{peer_port}"
-        tls = machine.admin.tls if security else ClientTLS()
-        config: dict[str, Any] = {
-            "name": wanted.member_name,
-            "data-dir": str(data),
-            "listen-client-urls": client_url,
-            "advertise-client-urls": client_url,
-            "listen-peer-urls": peer_url,
-            "initial-advertise-peer-urls": peer_url,
-            "initial-cluster": f"{wanted.member_name}={peer_url}",
-            "initial-cluster-state": "existing",
-            "log-level": "warn",
-            "quota-backend-bytes": NO_QUOTA,
-            # The serving member could not open an audit log that root has made.
-            **machine.engine.list_options(replace(wanted.settings, audit_log="off")),
-            **security,
-        }
-        file = Path(directory) / "proof.yml"
-        file.write_text(json.dumps(config))
-        arguments = [str(machine.engine.program), "--config-file", str(file)]
-        log = Path(directory) / "log"
-        problem = ""
-        with host.run_beside(arguments, log, machine.engine.environment) as is_alive:
+    options = {"initial-cluster-state": "existing", "quota-backend-bytes": NO_QUOTA}
+    # Not in TMPDIR, which may be root's alone.
+    with tempfile.TemporaryDirectory(prefix=PROOF, dir="/tmp") as directory:
+        member = temporary_member.configure(
+            machine.engine, wanted.settings, Path(directory), data, wanted.member_name, options
+        )
+        admin, problem = Admin(machine.paths, member.tls), ""
+        with member.run() as is_alive:
             deadline_s = time.monotonic() + wait_s
             while is_alive() and time.monotonic() < deadline_s:
-                proof = _ask(client_url, tls, hash_s)
-                problem = _keep_access(machine, client_url, access) if proof else ""
+                proof = _ask(member.url, member.tls, hash_s)
+                problem = _keep_access(admin, member.url, access) if proof else ""
                 if proof is not None and not problem:
-                    yield client_url, tls, proof
+                    yield member.url, member.tls, proof
                     return
                 time.sleep(PROOF_PAUSE_S)
-            said = find_reason(log.read_text(errors="replace"))
+            said = member.read_last_words()
     last = problem or said or "it said nothing"
     raise NeedsOperator(
         Code.BACKUP_FAILING, f"a member does not start on the restored data: {last}"
@@ -397,38 +373,15 @@ def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> P
     return proof
 
 
-def _keep_access(machine: Machine, url: str, access: Access | None) -> str:
+def _keep_access(admin: Admin, url: str, access: Access | None) -> str:
     """Make users, and switch auth on or off; return what is in the way."""
     if access is None:
         return ""
     try:
-        machine.admin.keep_access([url], access)
+        admin.keep_access([url], access)
     except Retry as obstacle:
         return str(obstacle)
     return ""
-
-
-def _make_security(paths: Paths, wanted: Wanted, folder: Path) -> dict[str, Any]:
-    """Return the options of TLS for clients; none where this unit has no certificate yet.
-
-    The member gets a certificate of its own: a related authority may have left loopback out.
-    """
-    if not (paths.tls / "server.crt").is_file():
-        return {}
-    now = dt.datetime.now(dt.timezone.utc)
-    authority = wanted.authorities.server
-    pair = issue_leaf(authority, wanted.member_name, ["127.0.0.1"], now, serves=True)
-    certificate, key = folder / "server.crt", folder / "server.key"
-    certificate.write_text(pair.certificate + wanted.authorities.server_chain)
-    key.write_text(pair.key)
-    return {
-        "client-transport-security": {
-            "cert-file": str(certificate),
-            "key-file": str(key),
-            "client-cert-auth": True,
-            "trusted-ca-file": str(paths.tls / "client-ca.crt"),
-        }
-    }
 
 
 def _ask(url: str, tls: ClientTLS, hash_s: float) -> Proof | None:
@@ -447,15 +400,6 @@ def _ask(url: str, tls: ClientTLS, hash_s: float) -> Proof | None:
             return replace(proof, hash=answer.hash, compact_revision=answer.compact_revision)
     except (KvClientError, OSError):
         return None
-
-
-def find_ports(count: int) -> list[int]:
-    """Return free ports of the loopback address."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [listener.getsockname()[1] for listener in sockets]
-    for listener in sockets:
-        listener.close()
-    return ports
 
 
 def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: str) -> None:

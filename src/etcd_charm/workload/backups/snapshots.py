@@ -51,8 +51,7 @@ def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
     with tempfile.TemporaryDirectory(dir=path.parent, prefix=prefix) as directory:
         temporary = Path(directory) / path.name
         write(temporary)
-        temporary.chmod(0o600)
-        host.change_owner(temporary, owner, owner)
+        host.set_owner(temporary, 0o600, owner, owner)
         host.sync_path(temporary)
         if path.exists():
             made = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime(path.stat().st_mtime))

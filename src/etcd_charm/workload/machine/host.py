@@ -231,16 +231,28 @@ def run_beside(
     log: Path,
     environment: Mapping[str, str],
     stop_signal: signal.Signals = signal.SIGTERM,
+    *,
+    user: str | None = None,
 ) -> Iterator[Callable[[], bool]]:
-    """Run a member while the block runs; give what says whether it still does."""
-    direct = {name: text for name, text in os.environ.items() if name not in PROXY_VARIABLES}
+    """Run a member while the block runs; give what says whether it still does.
+
+    It gets none of the hook's variables: those name a proxy, and give access to Juju's secrets.
+    Without root (unit tests) the user stays.
+    """
+    user = user if os.geteuid() == 0 else None
     with log.open("wb") as stream:
+        # A change of user clears the signal for the hook's death, so `setpriv` comes after it.
         process = subprocess.Popen(
-            [*DIES_WITH_HOOK, *arguments],
+            [DIES_WITH_HOOK[0], "--no-new-privs", *DIES_WITH_HOOK[1:], *arguments],
             stdin=subprocess.DEVNULL,
             stdout=stream,
             stderr=stream,
-            env={**direct, **environment},
+            env={"PATH": os.defpath, "LANG": "C.UTF-8", **environment},
+            cwd="/",
+            user=user,
+            group=user,
+            extra_groups=[] if user else None,
+            umask=0o077,
         )
         try:
             yield lambda: process.poll() is None
@@ -323,14 +335,8 @@ def ensure_directory(path: Path, *, mode: int, user: str = "root", group: str = 
     set_owner(path, mode, user, group)
 
 
-def change_owner(path: Path, user: str, group: str) -> None:
-    """Give a whole tree to a user, for a data directory that a root process has written."""
-    if os.geteuid() == 0:
-        _load_charmhelpers("core.host").chownr(str(path), user, group, chowntopdir=True)
-
-
 def restore_owner(tree: Path, user: str, enters: Callable[[str], bool] = lambda _: True) -> None:
-    """Give back to a user whatever has another owner in a tree. `enters` selects folders by name.
+    """Give to a user whatever has another owner in a tree. `enters` selects folders by name.
 
     No link is followed, even if that user's process puts one in a folder's place meanwhile.
     """

@@ -225,6 +225,8 @@ class DataDirectory:
                 host.ensure_directory(home, mode=0o755)
             host.ensure_directory(home / DATA, mode=0o700, user=USER, group=USER)
             host.restore_owner((home / DATA).resolve(), USER)
+            for keys in home.glob("restored-*.v2.json"):  # 0.5.0 let everybody read them
+                keys.chmod(0o600)
             self.mark(home, read_token(home))
 
     def has_data(self, home: Path) -> bool:
@@ -261,7 +263,7 @@ class DataDirectory:
 
     def link(self, home: Path) -> None:
         """Point the data directory of the engine at a home."""
-        host.change_owner(home / DATA, USER, USER)
+        host.restore_owner((home / DATA).resolve(), USER)
         self._link(home / DATA)
 
     def _link(self, data: Path) -> None:

@@ -189,9 +189,11 @@ def test_low_ports_come_with_the_right_to_listen_there(
 
 def test_a_throw_away_member_has_no_proxy(tmp_path, monkeypatch):
     monkeypatch.setenv("https_proxy", "http://proxy.example:3128")
+    monkeypatch.setenv("JUJU_CONTEXT_ID", "opens the secrets")
     log = tmp_path / "log"
     with host.run_beside(["env"], log, {"MORE": "1"}) as is_alive:
         while is_alive():
             pass
     assert "MORE=1" in log.read_text()
     assert "proxy.example" not in log.read_text()
+    assert "JUJU" not in log.read_text()

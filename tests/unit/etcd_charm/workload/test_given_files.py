@@ -200,7 +200,6 @@ def test_a_broken_link_is_no_folder(tmp_path, end):
 
 
 def test_a_missing_folder_is_created(tmp_path, monkeypatch):
-    monkeypatch.setattr(snapshots.host, "change_owner", lambda *_: None)
     monkeypatch.setattr(snapshots.host, "ensure_directory", lambda path, **_: path.mkdir())
     target = tmp_path / "mnt/etcd-backups"
     snapshots.demand_folder(target)

@@ -472,11 +472,11 @@ def test_a_log_that_cannot_be_read_does_not_count_as_empty_in_a_rebuild(machine)
 def test_a_throw_away_member_touches_no_file_of_the_one_that_serves(
     machine, tmp_path, monkeypatch
 ):
-    """It runs as root, and before the restart that makes the folder of the audit log."""
+    """It may run before the restart that makes the folder of the audit log."""
     configs = []
 
     @contextmanager
-    def run_beside(arguments, log, _environment):
+    def run_beside(arguments, log, *_, **__):
         configs.append(Path(arguments[-1]).read_text())
         log.touch()
         yield lambda: False
@@ -501,7 +501,7 @@ def test_a_large_snapshot_gets_the_time_to_be_hashed(machine, tmp_path, monkeypa
         status = SimpleNamespace(leader_id=1)
         return nullcontext(SimpleNamespace(status=lambda: status, hash_kv=hash_kv))
 
-    monkeypatch.setattr(host, "run_beside", lambda *_: nullcontext(lambda: True))
+    monkeypatch.setattr(host, "run_beside", lambda *_, **__: nullcontext(lambda: True))
     monkeypatch.setattr(restoring, "Client", connect)
     monkeypatch.setattr(restoring, "ask_revision", lambda _: 5)
     data = tmp_path / "tried"

@@ -184,7 +184,6 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
 def test_the_next_archive_frees_the_room_of_this_machines_unfinished_one(
     tmp_path, monkeypatch, writer, left
 ):
-    monkeypatch.setattr(host, "change_owner", lambda *_: None)
     monkeypatch.setattr("socket.gethostname", lambda: writer)
     begun: list[Path] = []
     with suppress(FileNotFoundError):

@@ -63,7 +63,6 @@ def disk(tmp_path, monkeypatch):
 
     monkeypatch.setattr(host, "run_program", run)
     monkeypatch.setattr(os, "fsync", found.sync)
-    monkeypatch.setattr(host, "change_owner", lambda *_: None)
     return found
 
 
