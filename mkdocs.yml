@@ -81,6 +81,7 @@ nav:
       - docs/reference/manual-procedures.md
       - docs/reference/relations.md
       - docs/reference/membership.md
+      - docs/reference/privileges.md
       - docs/reference/backups.md
       - docs/reference/standbys.md
       - docs/reference/metrics.md

@@ -43,7 +43,8 @@ PARTS = {
     "charm-by-hand": _charm("runbooks_* users_by_hand changed_machines"),
     "charm-sweep-alone": _charm("sweep_alone"),
     "charm-sweep-paused": _charm("sweep_paused"),
-    "charm-etcd": _charm("engine_* cluster_view"),
+    "charm-privileges": ("integration/etcd/privileges/*",),
+    "charm-etcd": _charm("engine_* cluster_view temporary_member"),
     "manual-recovery": ("integration/etcd/manual/test_pages_of_recovery",),
     "manual-charmhub": ("integration/etcd/manual/test_pages_of_charmhub",),
     "manual-pages": ("integration/etcd/manual/*",),
@@ -103,7 +104,10 @@ GATE = {
         )
     ),
     "charm-healing": Selection(
-        ("charm-repairs", "charm-by-hand", "charm-sweep-alone", "charm-sweep-paused")
+        tuple(
+            f"charm-{one}"
+            for one in ("repairs", "by-hand", "sweep-alone", "sweep-paused", "privileges")
+        )
     ),
 }
 """The parts of ``./run test-release``. Each has enough files to keep two cores busy."""

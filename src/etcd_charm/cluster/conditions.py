@@ -436,6 +436,11 @@ class Code(enum.Enum):
         "In the last day, a rebuild ended before a survivor served alone.",
         "If a quorum exists, repair the network. Otherwise rebuild again. `rebuild-cluster cancel=true` clears the note.",
     )
+    SANDBOX_DROPPED = (
+        Level.ACTIVE,
+        "The unit's services run without their sandbox, because the engine did not start in it on this machine.",
+        "The journal of the member or of `etcd-sandbox-check` has the reason. The unit tries again with the next engine.",
+    )
     COMPILED_DROPPED = (
         Level.ACTIVE,
         "The compiled engine failed its checks on this unit, which runs the interpreted one.",

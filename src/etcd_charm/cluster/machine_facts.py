@@ -27,6 +27,8 @@ class ProcessFacts:
     """The request that it answers with an internal error, and that error."""
     is_locked: bool = False
     """It serves plain http, and its data has auth on: it refuses the charm, and all without a password."""
+    sandbox_problem: str = ""
+    """Why the unit's services run without their sandbox."""
     no_quorum_since_s: int = 0
     """Since when every probe of this unit has found no quorum, after the member's last start; else 0."""
 

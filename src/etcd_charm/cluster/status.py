@@ -363,6 +363,8 @@ def list_notes(facts: Facts) -> Iterator[Condition]:
         yield Code.ZONE_UNKNOWN.report(f"no unit in leader-zone {facts.settings.leader_zone}")
     if facts.serving_url.startswith("http://"):
         yield Code.PLAIN_HTTP.report("plain http")
+    if problem := facts.engine.process.sandbox_problem:
+        yield Code.SANDBOX_DROPPED.report(f"no sandbox: {problem}")
     if facts.engine.restore.problem and facts.record.restore_failure:
         yield Code.RESTORE_FAILED.report("the last restore failed")
 

@@ -1,6 +1,5 @@
 """The archiver's service: ``python -m etcd_charm.workload.archiver CHARM-DIRECTORY UNIT``."""
 
-import contextlib
 import signal
 import sys
 from functools import partial
@@ -23,6 +22,14 @@ from kvclient import Client
 WAKE_S: Final = 5
 
 
+def request_hook(paths: Paths, unit: str) -> None:
+    """Have a hook read the report soon. A failure goes to the journal, and archiving goes on."""
+    try:
+        schedule_wake(unit, paths.charm, WAKE_S)
+    except host.ProgramFailed as error:
+        sys.stderr.write(f"Cannot trigger a hook, so {unit} waits for update-status: {error}\n")
+
+
 def main() -> None:
     """Archive as the order says, until a signal comes or the spool of a former leader is empty."""
     paths = Paths(charm=Path(sys.argv[1]))
@@ -39,8 +46,7 @@ def main() -> None:
 
     def wake() -> None:
         for unit in sys.argv[2:]:  # an earlier charm's service has none, until the next hook
-            with contextlib.suppress(host.ProgramFailed):  # then update-status reads the report
-                schedule_wake(unit, paths.charm, WAKE_S)
+            request_hook(paths, unit)
 
     connect = partial(Client, tls=Admin(paths).tls)
     archiver = Archiver(options, repository, paths.archive, connect, show, wake)

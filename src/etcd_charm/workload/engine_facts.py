@@ -84,6 +84,7 @@ def _read_process(
         start_progress=machine.service.read_start_progress() if is_running else "",
         internal_error=last.internal_error if is_ready else "",
         is_locked=is_ready and machine.admin.is_locked(store.addresses.load().serving_url),
+        sandbox_problem=store.sandbox.load().sandbox_problem,
         no_quorum_since_s=store.absence.load().no_quorum_since_s,
     )
     return process, restarts

@@ -10,6 +10,7 @@ import hashlib
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from etcd_charm.cluster import steps
@@ -32,6 +33,7 @@ from etcd_charm.workload import (
     rebuild,
     recovery,
     repair,
+    sandbox_check,
     space,
     trial,
 )
@@ -122,7 +124,12 @@ class LocalService:
         own = (self._paths.untold.name, self._paths.archive.name)  # other folders may hold data
         host.restore_owner(self._paths.var, "root", enters=lambda name: name in own)
         chosen = choose_engine(self._paths, engine)
-        trial.stage(chosen, supplies, self._store.trial)
+        try:
+            trial.stage(chosen, supplies, self._store.trial)
+        except NeedsOperator:  # the current build still has to start
+            sandbox_check.keep_checked(chosen, self._paths, self._store.sandbox)
+            raise
+        sandbox_check.keep_checked(chosen, self._paths, self._store.sandbox)
         if self._store.member.load().force_alone:
             chosen.builds.activate()  # adopted data that does not start may need this build
         self._store.member.change(engine=engine)
@@ -169,6 +176,8 @@ class LocalService:
             if not self._store.member.load().paused:
                 self._data.keep_usable(wanted.token, storage)
             self._keep_files(engine)
+            if self._rescue():
+                return self.prepare(wanted, storage)
         # A member that merely starts again has not moved its data.
         followed = f"{self._fingerprint}-moved" if self._target else self._fingerprint
         followed += "-libraries" if self._service.has_outdated_libraries() else ""
@@ -196,6 +205,12 @@ class LocalService:
             config_files.write_scripts(self._paths, self._render(engine))
         if not state.paused and self._service.is_running():
             service.keep_supervised(self._paths, engine.service)
+
+    def _rescue(self) -> bool:
+        """Drop a sandbox that stops the member. One that waits for new settings gets those first."""
+        if self._store.member.load().started_with != self._fingerprint:
+            return False
+        return sandbox_check.rescue(self.machine, self._store.sandbox, self._write_config)
 
     def _render(self, engine: Engine) -> config_files.Rendered:
         member, home = self._store.member.load(), self._data.choose_home(self.storage)
@@ -428,13 +443,18 @@ class LocalService:
             machine, view, self._store.addresses.load().serving_url
         )
         self._free_ports()
-        config = self._render(self._engine.as_staged()).config
-        with reporting_edits(
-            self._paths, self._store, [self._paths.find_unit_file(machine.engine.service)]
-        ):
-            trial.begin(machine, self._render(self._engine), config)
+        self._begin_trial()
+        repeat = partial(
+            sandbox_check.repeat_start, machine, self._store.sandbox, self._begin_trial
+        )
         verdict = trial.judge(
-            machine, url, view, self.storage, must_serve=step.must_serve, takes_writes=takes_writes
+            machine,
+            url,
+            view,
+            self.storage,
+            must_serve=step.must_serve,
+            takes_writes=takes_writes,
+            repeat=repeat,
         )
         if verdict.failure and not verdict.is_irreversible:
             return verdict
@@ -446,6 +466,12 @@ class LocalService:
             self.take_charge()
             self._service.restart_once(service.START_WAIT_S)
         return verdict
+
+    def _begin_trial(self) -> None:
+        config = self._render(self._engine.as_staged()).config
+        unit_file = self._paths.find_unit_file(self._engine.service)
+        with reporting_edits(self._paths, self._store, [unit_file]):
+            trial.begin(self.machine, self._render(self._engine), config)
 
     def _move_data(self, target: Path) -> None:
         """Move the data of the stopped engine; whatever goes wrong, start it where it is."""

@@ -6,6 +6,7 @@ engine with the configuration that it had. The whole trial lies within one hook 
 
 import logging
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -167,21 +168,22 @@ def judge(
     *,
     must_serve: bool,
     takes_writes: bool,
+    repeat: Callable[[Callable[[], Start]], tuple[Start, bool]],
 ) -> Verdict:
     """Restart the member with the staged engine and check it. After a failure, go back.
 
     The current engine is the control: if that finds no quorum either, the staged one is not to blame.
+    Nor is it if ``repeat`` finds that the sandbox has made it crash: see `sandbox_check.repeat_start`.
     """
     wait_s = _estimate_start_s(machine.paths.data) if must_serve else service.START_WAIT_S
     start = _restart(machine, wait_s)
-    if start is Start.CRASHED:
-        failure = f"it does not start: {machine.service.read_last_words()}"
-    elif start is Start.STUCK and must_serve:
-        failure = f"it is not ready within {wait_s:.0f} s"
-    elif must_serve:
+    failure = _describe_start(machine, start, wait_s, must_serve=must_serve)
+    if start is Start.CRASHED and not machine.service.was_stopped():
+        start, is_excused = repeat(lambda: _restart(machine, wait_s))
+        if is_excused:
+            failure = _describe_start(machine, start, wait_s, must_serve=must_serve)
+    if must_serve and not failure:
         failure = _check_serving(machine, url, takes_writes=takes_writes)
-    else:
-        failure = ""
     if not failure:
         return Verdict()
     if machine.service.was_stopped():
@@ -195,6 +197,12 @@ def judge(
     is_refused = control is Start.CRASHED and start is not Start.CRASHED
     has_full_disk = cause in (Cause.DATA_DISK, Cause.ROOT_DISK)
     return Verdict(failure, cause, is_irreversible=is_refused and not has_full_disk)
+
+
+def _describe_start(machine: Machine, start: Start, wait_s: float, *, must_serve: bool) -> str:
+    if start is Start.CRASHED:
+        return f"it does not start: {machine.service.read_last_words()}"
+    return f"it is not ready within {wait_s:.0f} s" if start is Start.STUCK and must_serve else ""
 
 
 def _check_serving(machine: Machine, url: str, *, takes_writes: bool) -> str:

@@ -75,7 +75,8 @@ def test_a_broken_engine_reaches_one_member_at_most(
 ) -> None:
     model = deploy(units)
     for defect in defects:
-        for version, restarts in ((f"{NEXT}+{defect}", 0), (f"{NEXT}+{defect}.late", 2)):
+        late = 3 if defect == "crashes" else 2  # a crash is repeated without the sandbox
+        for version, restarts in ((f"{NEXT}+{defect}", 0), (f"{NEXT}+{defect}.late", late)):
             before = [one.starts for one in model.machines]
             change_to(model, version)
             assert_halted(model)

@@ -14,7 +14,7 @@ from typing import Final
 
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.engines.service import is_enabled, is_stopped, keep_files, reload_units
-from etcd_charm.workload.machine import charm_metrics, host
+from etcd_charm.workload.machine import charm_metrics, host, sandbox
 from etcd_charm.workload.machine.http_proxy import find_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SUFFIX
@@ -123,6 +123,7 @@ def _render(paths: Paths, unit: str, *, collects: bool) -> str:
         f"[Unit]\nDescription=Archives the changes of the cluster for unit {unit}\n"
         "After=network-online.target\nStartLimitIntervalSec=0\n\n"
         f"[Service]\nExecStart={command}\nEnvironment={path}\n"
-        f"Restart={restart}\nRestartSec=10\nNice=10\nNoNewPrivileges=true\n\n"
+        f"Restart={restart}\nRestartSec=10\nNice=10\nNoNewPrivileges=true\n"
+        f"{sandbox.render(paths)}\n"
         "[Install]\nWantedBy=multi-user.target\n"
     )

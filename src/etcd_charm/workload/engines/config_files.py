@@ -17,7 +17,7 @@ import jinja2
 
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.interface import Engine, Followed, Wanted
-from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine import host, sandbox
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import FirstStart
 from etcd_charm.workload.moves import NOWHERE, FormerListeners
@@ -113,6 +113,10 @@ def render_files(
         "watch_command": _format_watch_command(paths, engine, wanted, former),
         "installed_ns": Path(__file__).stat().st_ctime_ns,
         "user": USER,
+        "sandbox": sandbox.render(paths, sandbox.LOW_PORTS),
+        "watch_sandbox": sandbox.render(
+            paths, sandbox.OPEN_FILES if engine.name == "etcd" else ""
+        ),
         "memory_limit_bytes": settings.memory_limit_bytes,
         "first": mode.first_start or steady,
         "is_first_start": mode.first_start is not None,

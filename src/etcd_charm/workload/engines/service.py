@@ -186,6 +186,20 @@ class Service:
             time.sleep(POLL_S)
         return False
 
+    def ends_again(self, wait_s: float) -> bool:
+        """Whether the next process that systemd starts by itself has ended within that time."""
+
+        def count_ends() -> int:
+            found = self.show("NRestarts", "SubState")
+            return int(found["NRestarts"]) + (found["SubState"] == "auto-restart")
+
+        deadline_s, starts = time.monotonic() + wait_s, int(self.show("NRestarts")["NRestarts"])
+        while count_ends() < starts + 2:
+            if time.monotonic() >= deadline_s:
+                return False
+            time.sleep(POLL_S)
+        return True
+
     def was_stopped(self) -> bool:
         """Whether somebody has stopped the engine. After any other end systemd restarts it."""
         found = _try_show(self.name, "ActiveState", "Job")

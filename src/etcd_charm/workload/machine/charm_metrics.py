@@ -15,7 +15,7 @@ from etcd_charm.cluster.backups.records import BackupSummary, DrillResult
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.engines.service import is_in_service, keep_files, reload_units
-from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine import host, sandbox
 from etcd_charm.workload.machine.paths import USER, Paths
 from kvbackup.archiver.report import ArchiveReport
 
@@ -196,7 +196,7 @@ def keep_page(paths: Paths, unit: str, port: int, figures: Mapping[str, int]) ->
         f"[Unit]\nDescription=A scrape of the charm of unit {unit}\n"
         f"CollectMode=inactive-or-failed\n\n[Service]\nExecStart=-{script}\nUser={USER}\n"
         f"StandardInput=socket\nStandardError=journal\nRuntimeMaxSec={ANSWER_S}\n"
-        "LogLevelMax=warning\nNoNewPrivileges=true\nProtectSystem=strict\n"
+        f"LogLevelMax=warning\nNoNewPrivileges=true\nProtectSystem=strict\n{sandbox.render(paths)}"
     )
 
     def restart() -> None:

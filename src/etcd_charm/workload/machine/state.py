@@ -141,6 +141,16 @@ class TrialState:
 
 
 @frozen
+class SandboxState:
+    """The last check of the sandbox: a hash of what it covered, and why the unit runs without one."""
+
+    sandbox_checked: str = ""
+    sandbox_problem: str = ""
+    sandbox_stopped_build: str = ""
+    """The build whose member started only without it. The next build tries again."""
+
+
+@frozen
 class RebuildProgress:
     """This member's part in the last rebuild. `RebuildFacts` describes the fields."""
 
@@ -346,6 +356,7 @@ class StateStore(SharedState):
         self.model = StatePart(self, ModelState)
         self.certificates = StatePart(self, CertificateState)
         self.trial = StatePart(self, TrialState)
+        self.sandbox = StatePart(self, SandboxState)
         self.rebuild = StatePart(self, RebuildProgress)
         self.repair = StatePart(self, RepairState)
         self.absence = StatePart(self, AbsenceState)
