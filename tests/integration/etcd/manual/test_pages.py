@@ -298,3 +298,11 @@ def test_tutorial(tmp_path):
     finally:
         if name in model.cli("models", include_model=False):
             model.destroy_model(name, force=True, destroy_storage=True)
+
+
+def test_reserve_the_keys_of_kubernetes(juju, shell):
+    page = Page("docs/how-to/etcd-for-kubernetes.md", shell)
+    page.run("reserved-prefixes")
+    page.end()
+    assert juju.config("etcd")["reserved-prefixes"] == "/registry/"
+    wait_idle(juju)

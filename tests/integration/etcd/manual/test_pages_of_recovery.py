@@ -19,6 +19,7 @@ from tests.integration.etcd.manual.reader import (
     says,
     wait_idle,
 )
+from tests.integration.etcd.privileges.stolen_disk import StolenDisk
 from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import (
     Keys,
@@ -87,7 +88,9 @@ def test_undo_a_restore(juju, shell):
 
 def test_replace_a_dead_machine(juju, shell, keys):
     page = Page("docs/how-to/replace-a-dead-machine.md", shell)
-    inject(juju, "crash", renumber(juju, page)[2])
+    dead = renumber(juju, page)[2]
+    disk = StolenDisk(juju, dead, shell.directory / "stolen")
+    inject(juju, "crash", dead)
     juju.wait(says("degraded"), successes=1)
     page.run("juju status", shows="cluster is degraded: 2 of 3 members healthy, no answer from")
     page.run("remove-unit")
@@ -96,6 +99,13 @@ def test_replace_a_dead_machine(juju, shell, keys):
     page.run("add-unit")
     wait_healthy(juju, 3)
     page.run("health", shows=HEALTHY)
+    assert disk.list_uses(shell.directory / "ca.crt") == {"client", "peer", "server"}
+    for plane in ("peer", "server", "client"):
+        page.run(f"plane={plane}")
+        juju.wait(says(f"{plane} authority replaced"), successes=1)
+    keys = Keys(juju, shell.directory)
+    page.run("drop-old=true")
+    wait_for(lambda: not disk.list_uses(shell.directory / "ca.crt"), 30, "it is locked out")
     page.run("remove-dead-members-after")
     page.end()
     wait_idle(juju)
