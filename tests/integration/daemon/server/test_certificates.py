@@ -328,30 +328,11 @@ def test_clients_may_ask_the_peer_port_for_members_and_no_more(server: Server) -
 
 
 def test_a_client_s_session_does_not_resume_as_a_member_s(server: Server) -> None:
-    """OpenSSL verifies no certificate when it resumes a session, whichever name is asked for."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.maximum_version = False, ssl.TLSVersion.TLSv1_2
-    context.load_verify_locations(server.peers.path)
-    context.load_cert_chain(*server.somebody)
-    host, port = server.process.peer_url.removeprefix("https://").split(":")
-
-    def ask_members(name: str, session: ssl.SSLSession | None) -> tuple[bytes, ssl.SSLSocket]:
-        raw = stack.enter_context(socket.create_connection((host, int(port)), timeout=5))
-        tls = stack.enter_context(context.wrap_socket(raw, server_hostname=name, session=session))
-        tls.sendall(b"GET /members HTTP/1.1\r\nHost: m0\r\n\r\n")
-        return tls.recv(12), tls
-
-    with contextlib.ExitStack() as stack:
-        answer, first = ask_members("m0", None)
-        assert answer == b"HTTP/1.1 200"
-        assert ask_members("m0", first.session)[0] == answer
-        answer = b""
-        with contextlib.suppress(OSError):
-            answer, _ = ask_members("raft.peer", first.session)
-        assert not answer.startswith(b"HTTP")
+    """OpenSSL verifies no certificate when it resumes a session, so it must keep the first name."""
+    assert "a member asks for the server name" in introduce(server, "raft.peer", resumes=True)
 
 
-def introduce(server: Server, server_name: str) -> str:
+def introduce(server: Server, server_name: str, *, resumes: bool = False) -> str:
     """What a client's certificate reaches when it says to be a member."""
     with contextlib.closing(server.connect(server.somebody)) as plain:
         plain.request("GET", "/v2/members")
@@ -364,10 +345,16 @@ def introduce(server: Server, server_name: str) -> str:
     context.load_cert_chain(*server.somebody)
     host, port = server.process.peer_url.removeprefix("https://").split(":")
     line = f'{{"kind": "messages", "cluster": "{cluster}", "from": "abc", "to": "{member}", "level": {LEVEL}}}\n'
-    with (
-        socket.create_connection((host, int(port)), timeout=5) as raw,
-        context.wrap_socket(raw, server_hostname=server_name) as wire,
-    ):
+    with contextlib.ExitStack() as stack:
+
+        def connect(name: str, session: ssl.SSLSession | None = None) -> ssl.SSLSocket:
+            raw = stack.enter_context(socket.create_connection((host, int(port)), timeout=5))
+            tls = context.wrap_socket(raw, server_hostname=name, session=session)
+            return stack.enter_context(tls)
+
+        if resumes:
+            context.maximum_version = ssl.TLSVersion.TLSv1_2
+        wire = connect(server_name, connect("m0").session if resumes else None)
         wire.sendall(b"RKVPEER1\n" + line.encode())
         answer_bytes = wire.recv(4096)
         if not answer_bytes:
@@ -384,6 +371,22 @@ def test_a_client_hears_why_it_is_refused(server: Server, version: ssl.TLSVersio
     assert alert(server, version, server.others.issue("somebody")) == "TLSV1_ALERT_UNKNOWN_CA"
     with Client([server.process.client_url], tls=server_tls(server)) as client:
         client.put(b"still", b"served")
+
+
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated")
+def test_both_ports_refuse_tls_before_1_2(server: Server) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_ciphers("ALL:@SECLEVEL=0")
+    context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_1
+    context.load_cert_chain(*server.somebody)
+    for url in (server.process.client_url, server.process.peer_url):
+        host, port = url.removeprefix("https://").split(":")
+        with (
+            socket.create_connection((host, int(port)), timeout=5) as raw,
+            pytest.raises(ssl.SSLError, match="TLSV1_ALERT_PROTOCOL_VERSION"),
+        ):
+            context.wrap_socket(raw)
 
 
 def alert(server: Server, version: ssl.TLSVersion, files: tuple[Path, Path] | None) -> str:
