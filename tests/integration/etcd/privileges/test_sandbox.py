@@ -60,7 +60,7 @@ def list_sandboxed(juju, units, member="raftkvd"):
     return [[is_sandboxed(juju, unit, one) for one in (member, "etcd-watch")] for unit in units]
 
 
-@pytest.mark.parametrize("engine", [pytest.param("raftkv", marks=pytest.mark.long), "etcd"])
+@pytest.mark.parametrize("engine", ["raftkv", "etcd"])
 def test_a_member_that_its_sandbox_stops_runs_without_it_until_a_reboot(engine, tmp_path):
     member, resources = describe(engine)
     with deploy(ETCD, 1, tmp_path, config={"engine": engine}, resources=resources) as story:
