@@ -97,6 +97,7 @@ nav:
       - docs/reference/limits-and-differences.md
       - docs/reference/charmhub-charm.md
       - docs/reference/etcd-test-suites.md
+      - docs/reference/upgrading-from-0.2.md
       - docs/reference/upgrading-from-0.1.md
       - docs/reference/juju-behaviours.md
   - Explanation:
