@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.settings import QUOTA_BYTES_MAX
 from etcdwire.data_classes import frozen
 
 HOUR_S: Final = 3600
@@ -75,16 +74,3 @@ def list_warnings(usage: Usage, quota_bytes: int) -> Iterator[Condition]:
         yield Code.NEAR_QUOTA.report(f"data uses {percent} % of the quota{forecast}")
     if usage.is_history_short:
         yield Code.HISTORY_SHORT.report("history is shorter than configured, to fit the quota")
-
-
-def describe_small_quota(size_bytes: int, quota_bytes: int, application: str) -> str:
-    """Return a warning if a snapshot's data leaves too little of the quota for writes."""
-    if size_bytes * 100 < quota_bytes * NEAR_QUOTA_PERCENT:
-        return ""
-    enough_bytes = min(size_bytes * 100 // COMPACT_PERCENT, QUOTA_BYTES_MAX - 1)
-    enough = f"{(enough_bytes >> 30) + 1}G"
-    result = "writes can fail" if size_bytes >= quota_bytes else "writes may soon fail"
-    return (
-        f"the snapshot's data takes {size_bytes >> 20:,} MiB, and quota allows {quota_bytes >> 20:,} MiB, "
-        f"so {result} with 'database space exceeded': run juju config {application} quota={enough}"
-    )

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import ops
 
+from etcd_charm.cluster.backups.small_quota import describe_small_quota
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, DataState, Facts
 from etcd_charm.cluster.interfaces.access import list_role_changes
@@ -21,7 +22,6 @@ from etcd_charm.cluster.operations.restore.state import Restore
 from etcd_charm.cluster.operations.tables import Work
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.steps import GiveUpRestore
-from etcd_charm.cluster.usage import describe_small_quota
 from etcd_charm.reconcile.actions.archives import Past
 from etcd_charm.reconcile.actions.context import (
     HOME,

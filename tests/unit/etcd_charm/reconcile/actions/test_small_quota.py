@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcd_charm.cluster.usage import describe_small_quota
+from etcd_charm.cluster.backups.small_quota import describe_small_quota
 from tests.unit.etcd_charm.reconcile.actions.test_actions import run_action
 
 
