@@ -498,7 +498,7 @@ def test_a_large_snapshot_gets_the_time_to_be_hashed(machine, tmp_path, monkeypa
                 raise Unavailable("no answer")
             return SimpleNamespace(hash=7, compact_revision=0)
 
-        status = SimpleNamespace(leader_id=1)
+        status = SimpleNamespace(leader_id=1, db_size_bytes=4096)
         return nullcontext(SimpleNamespace(status=lambda: status, hash_kv=hash_kv))
 
     monkeypatch.setattr(host, "run_beside", lambda *_, **__: nullcontext(lambda: True))
