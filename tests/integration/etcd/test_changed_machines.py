@@ -1,6 +1,7 @@
 """Machines come back from a power cut with other addresses, or with a wrong clock."""
 
 import re
+import shlex
 from contextlib import contextmanager
 
 import jubilant
@@ -104,7 +105,7 @@ ENFORCE_LIMITS = (
 @pytest.mark.weekly
 def test_a_member_that_runs_out_of_memory_names_its_limit(tmp_path):
     with deploy("raftkv", 1, tmp_path, **{"memory-limit": "200M"}) as operator:
-        operator.step(ENFORCE_LIMITS)
+        operator.juju.ssh("etcd/0", f"sudo sh -c {shlex.quote(ENFORCE_LIMITS)}")
         operator.step("systemctl set-property --runtime $SERVICE MemoryMax=12M MemorySwapMax=0")
         operator.step("systemctl restart --no-block $SERVICE")
         operator.wait_blocked("raise memory-limit, which is 200M")
