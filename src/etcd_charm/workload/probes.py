@@ -77,7 +77,7 @@ _WRITES: Final[Mapping[str, Probe]] = {
 }
 
 
-def has_leader(url: str, tls: ClientTLS) -> bool:
+def has_leader(url: str, tls: ClientTLS | None = None) -> bool:
     """Whether a scratch member answers, and has elected itself."""
     with (
         contextlib.suppress(KvClientError, OSError),
@@ -87,12 +87,12 @@ def has_leader(url: str, tls: ClientTLS) -> bool:
     return False
 
 
-def exercise(url: str, tls: ClientTLS) -> Fault | None:
+def exercise(url: str, tls: ClientTLS | None = None) -> Fault | None:
     """Write and read on a scratch member, which has to get everything right."""
     return _run(url, tls, _SCRATCH, may_refuse=False)
 
 
-def read_back(url: str, tls: ClientTLS) -> Fault | None:
+def read_back(url: str, tls: ClientTLS | None = None) -> Fault | None:
     """Check that a restarted scratch member has what `exercise` wrote, and still accepts writes."""
     return _run(url, tls, _RECOVERED, may_refuse=False)
 
@@ -103,7 +103,7 @@ def check_member(url: str, tls: ClientTLS, *, takes_writes: bool) -> Fault | Non
 
 
 def _run(
-    url: str, tls: ClientTLS, probes: Mapping[str, Probe], *, may_refuse: bool
+    url: str, tls: ClientTLS | None, probes: Mapping[str, Probe], *, may_refuse: bool
 ) -> Fault | None:
     with Client([url], tls=tls, timeout_s=CALL_S) as client:
         for name, probe in probes.items():
