@@ -66,6 +66,7 @@ class Environment:
         readonly: bool = False,
         readahead: bool = False,
         is_copy: bool = False,
+        is_unfinished: bool = False,
     ) -> None:
         """Open or create.
 
@@ -74,10 +75,13 @@ class Environment:
 
         With ``is_copy`` the caller copies the checksums along with the rows: new ones would hide damage.
 
+        With ``is_unfinished`` nobody uses the store after a crash, so a power cut may tear a commit.
+
         Raises:
             StorageError: unreadable, truncated, in use in an incompatible way, or of a newer format.
         """
         self.directory = directory
+        self._is_unfinished = is_unfinished
         self._write: lmdb.Transaction | None = None
         self._witness = -1
         """A descriptor of the data file that only syncs."""
@@ -123,6 +127,7 @@ class Environment:
             max_dbs=len(Table),
             max_readers=READERS_MAX,
             metasync=False,
+            sync=not self._is_unfinished,
             readahead=readahead or readonly,  # who only reads, reads all
             readonly=readonly,
             lock=lock,
@@ -332,6 +337,26 @@ class Environment:
 
     def commit(self) -> None:
         """Commit and sync what was written. Writer thread only."""
+        self._commit(waits=True)
+
+    def write_behind(self) -> None:
+        """Let the disk write an unfinished store's transaction while the caller fills the next one.
+
+        The previous one is synced first, so a member on the same disk never waits for more than one.
+        Only ``commit`` makes the store durable.
+        """
+        assert self._is_unfinished, "any other store has to survive a power cut"
+        end = self.size_bytes()
+        try:
+            self._env.sync(True)
+            self._commit(waits=False)
+            self._write = self._env.begin(write=True)  # so that ``commit`` syncs in any case
+        except lmdb.Error as error:
+            raise self._give_up("commit", error) from error
+        with contextlib.suppress(OSError):  # this only starts the writeback early
+            os.posix_fadvise(self._witness, end, 0, os.POSIX_FADV_DONTNEED)
+
+    def _commit(self, *, waits: bool) -> None:
         write = self._write
         if write is None:
             return
@@ -343,7 +368,8 @@ class Environment:
                 write.commit()
             finally:
                 self.anchor.expect_present(0, _META_BYTES)
-            self._env.sync(True)  # metasync is off: this makes the meta page durable too
+            if waits:
+                self._env.sync(True)  # metasync is off: this makes the meta page durable too
             self._was_short = False
         except lmdb.Error as error:
             raise self._give_up("commit", error) from error

@@ -33,6 +33,7 @@ from raftkv.member_ids import restored_cluster_id
 from raftkv.replica.codecs.replica_state import founding_state
 from raftkv.replica.effects import Persist
 from raftkv.replica.members.membership import bootstrap_hard_state
+from raftkv.server.disks.checks.clean_stop import note_clean_stop
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.replay import Continuation, follow, write_replayed
 from raftkv.snapshot.restore import Restored, RowWriter, import_file
@@ -330,7 +331,7 @@ class _SummedRows:
         self._writer.append_rows(table, rows)
         self._uncommitted_bytes += len(joined)
         if self._uncommitted_bytes >= COMMIT_BYTES:
-            self._writer.commit()
+            self._writer.write_behind()
             self._uncommitted_bytes = 0
 
     def write_rows(self, rows: list[RowWrite]) -> None:
@@ -346,7 +347,7 @@ def _write(
     member_id: MemberId,
     members: list[Member],
 ) -> int:
-    environment = Environment(new.directory / "store", readahead=True)
+    environment = Environment(new.directory / "store", readahead=True, is_unfinished=True)
     number = schema.encode_number
     index, term, state = founding_state(members)
     try:
@@ -376,4 +377,5 @@ def _write(
     )
     create_log(new.make_log_dir(), Metadata(cluster_id, member_id), first)
     sync_directory(new.directory / "store")
+    note_clean_stop(new.directory)  # every sync has succeeded, so the first start keeps the cache
     return revision

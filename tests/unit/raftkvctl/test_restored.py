@@ -20,6 +20,7 @@ from raftkv.backend.environment import Environment
 from raftkv.backend.schema import Table
 from raftkv.bbolt.writer import write_database
 from raftkv.log.wal import read_log
+from raftkv.server.disks.checks.clean_stop import take_clean_stop
 from raftkv.server.disks.directory.data_dir import (
     found_cluster,
     has_member,
@@ -353,3 +354,9 @@ def test_a_restore_that_commits_in_between_makes_the_same_store(tmp_path, monkey
             stores.append([list(view.scan(table)) for table in (Table.META, Table.ROWS)])
     assert stores[0] == stores[1]
     assert len(stores[0][1]) == len(rows)
+
+
+def test_only_the_first_start_after_a_restore_keeps_the_cached_store(tmp_path):
+    target = restore.Target("default", tmp_path / "data", None, f"default={URL}", "token", URL)
+    restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=True)
+    assert [take_clean_stop(tmp_path / "data/member") for _ in range(2)] == [True, False]
