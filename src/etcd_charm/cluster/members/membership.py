@@ -286,9 +286,11 @@ def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
             waiting=Waiting("announcing a new address", WokenBy.TIMER, PROMOTE_SOON_S),
         )
     if member.is_learner and (facts.engine.process.is_ready or not is_restart_due(facts)):
+        # The member may open its client port a moment after this hook has looked. A refused
+        # promotion waits longer, as any step does.
         return Plan(
             steps=(Promote(member.member_id, CATCH_UP_S),),
-            waiting=Waiting("catching up as a learner", WokenBy.TIMER, UNREACHABLE_RETRY_S),
+            waiting=Waiting("catching up as a learner", WokenBy.TIMER, PROMOTE_SOON_S),
         )
     return None
 

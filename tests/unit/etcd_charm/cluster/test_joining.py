@@ -39,6 +39,10 @@ def test_it_is_left_alone_while_the_list_stays():
     assert decide(joining(url(0), url(1), data=DataState.NEW)).steps == (StartJoiner(),)
 
 
+def test_it_looks_again_at_once_after_its_promotion():
+    assert decide(joining(url(0), url(1))).waiting.after_s == 1
+
+
 @pytest.mark.parametrize("data", [DataState.OURS, DataState.NEW])
 @pytest.mark.parametrize("others", [[FORMER], [url(1), url(2)]], ids=["moved", "left"])
 def test_it_starts_again_with_the_present_list(data, others):
