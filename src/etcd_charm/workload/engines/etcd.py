@@ -360,6 +360,7 @@ class EtcdEngine(Engine):
             [str(tool), "snapshot", "restore", *arguments],
             timeout_s=extend_limit(RESTORE_TIMEOUT_S, order.database),
             environment=environment,
+            umask=0o077,
         )
         if self._read_version() < (3, 5):
             host.write_file(order.target / OLD_RESTORE_FILE, "", mode=0o600)

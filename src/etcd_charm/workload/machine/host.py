@@ -158,6 +158,7 @@ def run_program(
     timeout_s: float = PROGRAM_TIMEOUT_S,
     environment: Mapping[str, str] | None = None,
     includes_stderr: bool = False,
+    umask: int = -1,
 ) -> str:
     """Run a program, with variables in addition to those of the hook, and return what it printed.
 
@@ -174,6 +175,7 @@ def run_program(
             text=True,
             timeout=timeout_s,
             env={**os.environ, **environment} if environment else None,
+            umask=umask,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ProgramFailed(f"{arguments[0]}: {error}") from error
