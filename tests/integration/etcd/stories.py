@@ -25,11 +25,11 @@ def message_of(found: jubilant.statustypes.StatusInfo) -> str:
     return re.sub(r"[,;] (disk \d+ % full|slow disk: [^,;]+)", "", found.message)
 
 
-def is_healthy(status: jubilant.Status, members: int, app: str = "etcd") -> bool:
+def is_healthy(status: jubilant.Status, members: int, app: str = "etcd", note: str = "") -> bool:
     """Whether every unit says that the cluster is healthy with that many members."""
     units = status.apps[app].units.values()
     noun = "member" if members == 1 else "members"
-    text = f"cluster is healthy with {members} {noun}"
+    text = f"cluster is healthy with {members} {noun}{note}"
     return len(units) == members and all(
         unit.workload_status.current == "active"
         and message_of(unit.workload_status).endswith(text)

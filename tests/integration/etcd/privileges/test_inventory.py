@@ -22,7 +22,7 @@ from tests.kit.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
-UNIT, FOLDER = "etcd/0", "/run/recorder"
+UNIT, FOLDER, INBOX = "etcd/0", "/run/recorder", "/run/recorder-inbox"
 PRIVATE_KEY = r"PRIVATE KEY-----(\s|\\n)+[A-Za-z0-9+/]{60}"
 HOLDERS = re.compile(
     r".*/(data|aside-\w+)/member/.*|/etc/etcd/(tls|charm)/\w+\.key|/var/lib/etcd-charm/archive/.*"
@@ -39,6 +39,7 @@ class Recorder:
         juju.scp(Path(__file__).with_name("recorder.py"), f"{self.machine}:recorder.py")
         self.run(f"""
             useradd --user-group stranger; mkdir -m 700 {FOLDER}; mv ~ubuntu/recorder.py {FOLDER}
+            install -d -m 700 -o ubuntu {INBOX}
             printf %s 'nothing[ ]yet' >{FOLDER}/secrets
             systemd-run --unit=recorder python3 -I {FOLDER}/recorder.py {FOLDER} stranger""")
         self.wait("ready")
@@ -47,8 +48,8 @@ class Recorder:
     def look_for(self, *texts):
         """They go in a file, because sudo logs its command line."""
         (self._folder / "secrets").write_text("|".join((PRIVATE_KEY, *map(re.escape, texts))))
-        self._juju.scp(self._folder / "secrets", f"{self.machine}:secrets")
-        self.run(f"cd {FOLDER}; mv ~ubuntu/secrets next; mv next secrets")
+        self._juju.scp(self._folder / "secrets", f"{self.machine}:{INBOX}/secrets")
+        self.run(f"mv {INBOX}/secrets {FOLDER}/secrets")
 
     def run(self, script):
         return run(self._juju, self.machine, script)
