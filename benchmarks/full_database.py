@@ -81,6 +81,8 @@ class FullCluster:
         self.snapshot = ""
         self.saved_count = 0
         """The writes that were acknowledged before the snapshot began."""
+        self._undone: set[int] = set()
+        """The writes that restores have taken back."""
 
     def connect(self, endpoints: list[str] | None = None) -> Client:
         return Client(endpoints or self.bench.endpoints(), tls=self.tls, timeout_s=60)
@@ -109,7 +111,7 @@ class FullCluster:
         with ThreadPoolExecutor(CHANGERS) as threads:
             list(threads.map(write_share, range(CHANGERS)))
 
-    def restore(self, former_id: int, undone: set[int], **params: str | int) -> None:
+    def restore(self, former_id: int, **params: str | int) -> None:
         """Restore until all units are healthy, and note the writes since ``saved_count`` as undone."""
         first = len(self.writer.acknowledged) - 1
         self.run("restore", **params)
@@ -117,7 +119,7 @@ class FullCluster:
         # The old cluster's last write is the one before the longest pause.
         writes = list(self.writer.acknowledged)
         end = max(range(first + 1, len(writes)), key=lambda n: writes[n][0] - writes[n - 1][0])
-        undone.update(number for _, number in writes[self.saved_count : end])
+        self._undone.update(number for _, number in writes[self.saved_count : end])
 
     def run(self, action: str, **params: str | int) -> jubilant.Task:
         return self.juju.run(leader_of(self.juju.status()), action, params, wait=WAIT_S)
@@ -165,18 +167,17 @@ class FullCluster:
         return [line for line in lines if TIME_LIMIT.search(line)]
 
     @contextmanager
-    def measure(self, name: str) -> Iterator[set[int]]:
-        """Measure the block and print its row. It adds the writes that it undoes to the given set."""
+    def measure(self, name: str) -> Iterator[None]:
+        """Measure the block and print its row."""
         writer = self.writer
         writer.wait_acknowledged(5, timeout_s=60)
         log = self.juju.cli("debug-log", "--replay", "--no-tail")
-        undone: set[int] = set()
         first, began_s, began_day_s = len(writer.acknowledged) - 1, time.monotonic(), time.time()
         with self._meter.watch() as usage:
-            yield undone
+            yield
         took_s = time.monotonic() - began_s
         writer.wait_acknowledged(5, timeout_s=60)
-        pause_s, lost = writer.longest_pause_s(first), self.list_missing() - undone
+        pause_s, lost = writer.longest_pause_s(first), self.list_missing() - self._undone
         sizes = usage.memory_bytes, usage.data_bytes, usage.home_bytes
         cells = [name, f"{self.keys_count:,}", f"{took_s:.0f} s", f"{usage.cpu_s:.0f} s"]
         cells += [f"{size // MIB:,}" for size in sizes]
@@ -321,8 +322,8 @@ def test_restore(cluster: FullCluster) -> None:
     former_id = cluster.read_cluster_id()
     with cluster.connect() as client:
         client.put(b"mistake", b"after the snapshot")
-    with cluster.measure("restore") as undone:
-        cluster.restore(former_id, undone, path=cluster.snapshot)
+    with cluster.measure("restore"):
+        cluster.restore(former_id, path=cluster.snapshot)
     with cluster.connect() as client:
         assert client.get(b"mistake") is None
     assert len(cluster.read_voters()) == 3
@@ -341,8 +342,8 @@ def test_recovery_from_bucket(cluster: FullCluster) -> None:
         revision = client.status().revision
     leader = leader_of(juju.status())
     wait_for(lambda: reaches(juju, leader, revision), 300, "the bucket has the changes")
-    with cluster.measure("recovery from a bucket") as undone:
-        cluster.restore(former_id, undone, revision=revision, **{"skip-backup": True})
+    with cluster.measure("recovery from a bucket"):
+        cluster.restore(former_id, revision=revision, **{"skip-backup": True})
     with cluster.connect() as client:
         assert client.get(b"last") == b"change"
 
