@@ -218,7 +218,7 @@ options:
     description: |
       Comma-separated key prefixes that applications on `etcd-client` cannot get, such as
       `/registry/`. The charm refuses a new request whose prefix overlaps one of them, as `/` does.
-      An application that already has such a prefix keeps it, and the status names it.
+      An application that already has such a prefix keeps it, and `status-detail` names it.
   enable-v2:
     type: boolean
     default: false

@@ -276,6 +276,10 @@ def _prefixes(value: Option) -> tuple[str, ...]:
         raise _UnusableError(
             f"{wrong[0]!r} has a quote, a bracket or a wildcard: list plain prefixes, such as /registry/"
         )
+    if joined := sorted(prefix for prefix in prefixes if re.search(r"[;|]|:/", prefix)):
+        raise _UnusableError(
+            f"{joined[0]!r} looks like several prefixes: list plain prefixes, with commas between them"
+        )
     return tuple(sorted(prefixes))
 
 

@@ -59,6 +59,9 @@ NOT_RENEWED = (
     "certificate-extra-sans changes"
 )
 DROPPED = "the former {plane} authority is trusted no more"
+DROPPED_HERE = (
+    f"{DROPPED} on this unit. The others follow in their next hook: wait until they are idle"
+)
 DROPPED_AT_RESTART = (
     "each member trusts the former {plane} authority until it has restarted. Members restart one at a "
     "time, and only while all others are healthy: see juju status"
@@ -307,7 +310,8 @@ def rotate_ca(context: ActionContext, event: ops.ActionEvent) -> None:
             raise ActionRefused(f"the {plane} plane trusts one authority only")
         bag[bags.NONCE] = secrets.token_hex(4)
         context.carry_out()
-        text = DROPPED_AT_RESTART if juju.settings.engine == "etcd" else DROPPED
+        at_once = DROPPED_HERE if len(facts.units_known) > 1 else DROPPED
+        text = DROPPED_AT_RESTART if juju.settings.engine == "etcd" else at_once
         event.set_results({"output": text.format(plane=plane)})
         _warn_of_stale_members(event, facts)
         return

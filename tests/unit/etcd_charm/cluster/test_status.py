@@ -14,6 +14,7 @@ from etcd_charm.cluster.operations.rebuild.state import Phase as RebuildPhase
 from etcd_charm.cluster.operations.rebuild.state import Rebuild
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.schedule import choose_wake
+from etcd_charm.cluster.settings import Problem
 from etcd_charm.cluster.status import describe, describe_app, describe_provider, list_notes
 from etcd_charm.workload import member_metrics, moves
 from etcd_charm.workload.local import open_workload
@@ -377,6 +378,9 @@ def test_a_rotation_says_how_far_it_is_and_when_it_ended():
     assert describe_app(known, decide(known)).message == text
     ended = change_facts(known, rotation=None, rotated=Rotated("peer", 1000), now_s=1300)
     assert describe_app(ended, decide(ended)).message.endswith("peer authority replaced 5 min ago")
+    blocked = dataclasses.replace(ended, problems=(Problem("quota", "it is no size"),))
+    details = describe_app(blocked, decide(blocked)).conditions
+    assert "peer authority replaced 5 min ago" in map(str, details)
     ahead = change_facts(ended, rotated=Rotated("peer", 100_000))
     for old in (dataclasses.replace(ended, now_s=100_000), ahead):
         assert describe_app(old, decide(old)).message == "3 members, tolerates 1 failure"

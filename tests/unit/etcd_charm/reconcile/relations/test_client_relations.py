@@ -519,7 +519,10 @@ def test_a_standing_grant_opens_no_other_reserved_key(prefix, user, is_granted):
     assert (verdict.refusal is None) is is_granted
 
 
-@pytest.mark.parametrize("text", ["/registry/*", '["/registry/"]', "'/registry/'"])
+@pytest.mark.parametrize(
+    "text",
+    ["/registry/*", '["/registry/"]', "'/registry/'", "/a/;/b/", "/a/; /b/", "/a/|/b/", "/a/:/b/"],
+)
 def test_a_pattern_that_would_reserve_nothing_is_a_wrong_option(text):
     _, (problem,) = load_settings({"reserved-prefixes": text})
     assert "list plain prefixes" in problem.reason

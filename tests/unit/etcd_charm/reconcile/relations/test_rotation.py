@@ -218,9 +218,17 @@ def test_a_leaver_is_named_that_still_trusts_a_dropped_authority(bench, unit):
     assert f"{unit} is leaving" in b.context.action_results["warning"]
 
 
-@pytest.mark.parametrize(("engine", "said"), [("raftkv", "no more"), ("etcd", "has restarted")])
-def test_dropping_an_authority_says_when_members_follow(bench, engine, said):
+@pytest.mark.parametrize(
+    ("engine", "others", "said"),
+    [
+        ("raftkv", [], "no more"),
+        ("raftkv", ["etcd/1"], "no more on this unit. The others follow in their next hook"),
+        ("etcd", [], "has restarted"),
+    ],
+)
+def test_dropping_an_authority_says_when_members_follow(bench, engine, others, said):
     b, state, _ = rotate(bench, "client", engine)
+    b.goal_state.units |= dict.fromkeys(others, "active")
     b.run(b.context.on.action("rotate-ca", params={"plane": "client", "drop-old": True}), state)
     assert said in b.context.action_results["output"]
     assert "warning" not in b.context.action_results
