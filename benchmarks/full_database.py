@@ -3,6 +3,7 @@
 pytest runs this file and prints a row for each operation and size. It fails for a wrong result,
 a lost write, a time limit that was hit, and a cost that grows faster than the data.
 ``MEASURE_RESTORE_MIB=1024`` chooses another size, and ``MEASURE_RESTORE_MIB=100,1024`` two to compare.
+``MEASURE_UNITS=1`` measures snapshots, drills and restores on a single unit.
 """
 
 import itertools
@@ -36,6 +37,7 @@ from tests.kit.writer import MIB, ContinuousWriter
 KEYS_PER_MIB = 1_000_000 / 1536
 SIZES_MIB = os.environ.get("MEASURE_RESTORE_MIB", "153.6,1536")
 KEY_COUNTS = sorted(round(float(size) * KEYS_PER_MIB) for size in SIZES_MIB.split(","))
+UNITS = int(os.environ.get("MEASURE_UNITS", "3"))
 QUOTA_GIB = max(2, math.ceil(KEY_COUNTS[-1] / 500_000))
 """The default, unless the data would fill more than three quarters of it."""
 DISK_GIB = 5 * QUOTA_GIB + 1
@@ -68,14 +70,14 @@ Costs = dict[str, dict[int, Usage]]
 
 
 class FullCluster:
-    """Three filled units, and one writer for all operations."""
+    """Filled units, and one writer for all operations."""
 
     def __init__(self, juju: jubilant.Juju, folder: Path, keys_count: int, costs: Costs) -> None:
         self.juju, self.keys_count, self._costs = juju, keys_count, costs
         juju.deploy(BUCKET, PROVIDER)
         juju.wait(jubilant.all_agents_idle, successes=1)
         self._meter = Meter(juju.status().model.name, find_model_folder(juju))
-        self.bench = Bench(juju, folder, "raftkv", 3, quota_gib=QUOTA_GIB, disk_gib=DISK_GIB)
+        self.bench = Bench(juju, folder, "raftkv", UNITS, quota_gib=QUOTA_GIB, disk_gib=DISK_GIB)
         self.tls = self.bench.keys.tls
         self.writer = ContinuousWriter(self.bench.endpoints(), self.tls, WRITE_INTERVAL_S)
         self.snapshot = ""
@@ -124,7 +126,7 @@ class FullCluster:
     def run(self, action: str, **params: str | int) -> jubilant.Task:
         return self.juju.run(leader_of(self.juju.status()), action, params, wait=WAIT_S)
 
-    def wait(self, holds: Callable[[jubilant.Status], bool] = bool, members: int = 3) -> None:
+    def wait(self, holds: Callable[[jubilant.Status], bool] = bool, members: int = UNITS) -> None:
         """Wait until all units are healthy and idle, and a condition holds."""
 
         def is_done(status: jubilant.Status) -> bool:
@@ -253,10 +255,10 @@ def test_add_unit(cluster: FullCluster) -> None:
     try:
         with cluster.measure("add-unit"):
             cluster.juju.add_unit("etcd")
-            cluster.wait(members=4)
-        assert "etcd3" in cluster.read_voters()
+            cluster.wait(members=UNITS + 1)
+        assert f"etcd{UNITS}" in cluster.read_voters()
     finally:
-        cluster.juju.remove_unit("etcd/3", destroy_storage=True)
+        cluster.juju.remove_unit(f"etcd/{UNITS}", destroy_storage=True)
         cluster.wait()
 
 
@@ -295,6 +297,7 @@ def test_drill(cluster: FullCluster) -> None:
     assert int(results["output"].split()[0]) > cluster.keys_count, "the writer's keys count too"
 
 
+@pytest.mark.skipif(UNITS < 3, reason="a repair needs a quorum of other members")
 def test_repair(cluster: FullCluster) -> None:
     """A value changes on a follower's disk. Only a check of all data finds that."""
     juju, before = cluster.juju, cluster.read_voters()
@@ -326,7 +329,7 @@ def test_restore(cluster: FullCluster) -> None:
         cluster.restore(former_id, path=cluster.snapshot)
     with cluster.connect() as client:
         assert client.get(b"mistake") is None
-    assert len(cluster.read_voters()) == 3
+    assert len(cluster.read_voters()) == UNITS
 
 
 @pytest.mark.usefixtures("bucket")
