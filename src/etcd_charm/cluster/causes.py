@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from etcd_charm.cluster import crashes
-from etcd_charm.cluster.conditions import Code, Condition
+from etcd_charm.cluster.conditions import Code, Condition, Level
 from etcd_charm.cluster.crashes import Kill
 from etcd_charm.cluster.facts import Facts, name_member
 from etcd_charm.cluster.members.moving import list_moves
@@ -76,7 +76,14 @@ def _list_memory(facts: Facts) -> Iterator[Condition]:
     remedy = "free or add memory"
     if limit_bytes:
         remedy = f"raise memory-limit, which is {limit_bytes >> 20}M"
-    yield Code.OUT_OF_MEMORY.report(text, remedy=remedy)
+    found, process = Code.OUT_OF_MEMORY.report(text, remedy=remedy), engine.process
+    is_back = process.is_ready and not crashes.has_lasted(process.crashing_since_s, facts.now_s)
+    # A guess does not block a member that serves again.
+    yield (
+        replace(found, level=Level.ACTIVE)
+        if is_back and process.killed_by is Kill.SIGNAL
+        else found
+    )
 
 
 def _list_root_disk(facts: Facts) -> Iterator[Condition]:

@@ -10,7 +10,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from etcd_charm.cluster import crashes, notices, usage
-from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.backups.status import list_backup_conditions
 from etcd_charm.cluster.causes import list_causes
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition, Level, Report, render
@@ -40,8 +39,6 @@ from etcd_charm.cluster.steps import Plan
 
 DISK_SLOW_MS = 500
 """As in etcd's own alert rules."""
-CRASH_LOOP_S = 60
-"""By then a hook has restored the member's files, and systemd has started it on them."""
 
 PROMOTED = Code.PROMOTED.report(
     "option follow: this cluster took over and takes writes, so it follows none"
@@ -150,7 +147,7 @@ def _list_crash_loop(facts: Facts) -> Iterator[Condition]:
     ]  # clean exits have none
     if facts.engine.process.is_ready and crashes.have_ended(times, facts.now_s):
         return
-    if since_s and has_passed(CRASH_LOOP_S, since_s, facts.now_s):
+    if crashes.has_lasted(since_s, facts.now_s):
         yield Code.CRASH_LOOP.report(
             facts.engine.process.start_progress or "its member keeps crashing: see its journal"
         )

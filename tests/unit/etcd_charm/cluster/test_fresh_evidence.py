@@ -9,6 +9,7 @@ import pytest
 
 from etcd_charm.cluster import isolation
 from etcd_charm.cluster.conditions import Code, Level
+from etcd_charm.cluster.crashes import Kill
 from etcd_charm.cluster.facts import NO_MEMBER, DataState, UnitName
 from etcd_charm.cluster.manual_work import ManualStop, ManualWork, Withdrawal, find_withdrawal
 from etcd_charm.cluster.members import dead
@@ -175,6 +176,23 @@ def test_a_member_that_keeps_being_killed_names_memory(machine, paths, end, limi
     assert words in shown.message
     once = change_engine(RUNNING, killed_by=killed_by, crashes_s=(999,))
     assert report(facts(engine=once, view=view(member(0)))).level is Level.ACTIVE
+
+
+@pytest.mark.parametrize(
+    ("killed_by", "looping_s", "level"),
+    [
+        (Kill.SIGNAL, 9, Level.ACTIVE),
+        (Kill.SIGNAL, 90, Level.BLOCKED),
+        (Kill.OUT_OF_MEMORY, 9, Level.BLOCKED),
+    ],
+)
+def test_a_short_run_of_kills_does_not_block_a_member_that_serves(killed_by, looping_s, level):
+    engine = change_engine(
+        RUNNING, killed_by=killed_by, crashes_s=(993, 996, 999), crashing_since_s=1000 - looping_s
+    )
+    shown = report(facts(engine=engine, view=view(member(0)), now_s=1000))
+    assert shown.level is level
+    assert "memory" in shown.message
 
 
 def test_a_wrong_clock_is_named_although_no_member_answers(bench):
