@@ -85,9 +85,13 @@ def rescue(machine: Machine, part: StatePart[SandboxState], write: Callable[[], 
         return False
     if member.show("Result")["Result"] not in ("exit-code", "core-dump"):
         return False  # the sandbox kills nothing
-    return _drop_if(
+    is_dropped = _drop_if(
         lambda: not member.ends_again(LASTS_S) and member.is_running(), machine, part, write
     )
+    if is_dropped and _is_prevented(machine.engine, paths):
+        # The machine has changed since this hook's check, so a reboot may bring the sandbox back.
+        part.change(sandbox_problem=PREVENTS_START, sandbox_stopped_build="")
+    return is_dropped
 
 
 def repeat_start(

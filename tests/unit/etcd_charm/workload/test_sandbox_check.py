@@ -9,7 +9,7 @@ import pytest
 from etcd_charm.workload import archiver, sandbox_check
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
-from etcd_charm.workload.engines.service import Start
+from etcd_charm.workload.engines.service import Service, Start
 from etcd_charm.workload.executor import open_machine
 from etcd_charm.workload.machine import host, sandbox
 from etcd_charm.workload.machine.state import StateStore
@@ -94,6 +94,24 @@ def test_a_member_that_keeps_crashing_loses_its_sandbox_only_if_that_is_why(syst
     systemd.member = "ActiveState=activating\nNRestarts=3"
     systemd.fails = lambda _, is_sandboxed: is_sandboxed and is_the_cause
     assert bool(systemd.check()) is is_the_cause
+
+
+@pytest.mark.parametrize("is_the_machine", [False, True])
+def test_a_reboot_brings_back_a_sandbox_that_the_machine_refused_during_a_hook(
+    systemd, monkeypatch, tmp_path, is_the_machine
+):
+    systemd.check()
+    host.write_file(systemd.paths.crashes, "1\n", mode=0o644)
+    systemd.member = "ActiveState=activating\nNRestarts=3\nResult=exit-code"
+    systemd.fails = lambda _, is_sandboxed: is_sandboxed and is_the_machine
+    monkeypatch.setattr(Service, "ends_again", lambda *_: bool(sandbox.render(systemd.paths)))
+    store = StateStore(systemd.paths.memory)
+    assert sandbox_check.rescue(open_machine(systemd.paths, store, None), store.sandbox, list)
+    assert systemd.check()
+    systemd.fails = lambda *_: False
+    (tmp_path / "boot_id").write_text("another")
+    monkeypatch.setattr(sandbox_check, "BOOT_ID", tmp_path / "boot_id")
+    assert systemd.check() == ("" if is_the_machine else sandbox_check.STOPS_MEMBER)
 
 
 @pytest.mark.parametrize(
