@@ -108,7 +108,8 @@ def is_listed(finding: list, *, has_tls: bool) -> bool:
         *texts, may_gain = facts
         return any(_fits(row[:3], texts) and row[3] in (None, may_gain) for row in PROCESSES)
     if kind == "socket":
-        chosen = {"the option tls decides": "certificate" if has_tls else "nothing"}
+        # After a restore, a member serves TLS until the charm has seen that auth is off.
+        chosen = {"the option tls decides": "certificate" if has_tls else "nothing|certificate"}
         return any(_fits((*row[:2], chosen.get(row[2], row[2])), facts) for row in SOCKETS)
     path, *rest = facts
     paths = {path, UNFINISHED.sub(r"\1\2", path)}
