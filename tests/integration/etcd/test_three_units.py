@@ -131,7 +131,7 @@ def test_the_last_release_is_refreshed(juju, release, writer):
         )
 
 
-@pytest.mark.long
+@pytest.mark.weekly  # it needs the refresh, which the gate runs in another part
 @pytest.mark.skipif(not (GIVEN or IS_COMPILED), reason="this run is of the interpreted charm")
 @pytest.mark.usefixtures("keys")
 def test_every_unit_runs_the_compiled_engine(juju):
