@@ -75,6 +75,8 @@ FILES = (
     (rf"{HOME}/(restored-\w+|\.restore-\w+/data)/.*", f"{ROOT}|{SERVICE}", r"\d+"),
     (rf"{HOME}/\.(restore|snapshot)-\w+", ROOT, "700"),
     (rf"{HOME}/\.(restore|snapshot)-\w+/.*", ROOT, r"\d+"),
+    (r"/tmp/tmp\w{8}", ROOT, "700"),  # ops passes the fields of a secret to Juju in files
+    (r"/tmp/tmp\w{8}/[a-z0-9-]+", ROOT, "644"),
     (r"/dev/shm/raftkv[^/]*(/.*)?", f"{ROOT}|{SERVICE}", "600|700"),
     # The service's user passes through these, and nobody else.
     (rf"{SCRATCH}|{HOME}/\.restore-\w+", READ_BY_SERVICE, "710"),
