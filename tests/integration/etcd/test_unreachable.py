@@ -86,7 +86,8 @@ def test_a_user_that_is_deleted_as_soon_as_a_restored_cluster_answers_stays_dele
         f"{DELETE_AT_ONCE}END\nsystemd-run --unit=delete --remain-after-exit bash /run/delete.sh",
         leader,
     )
-    juju.run(leader, "restore", {"path": snapshot})
+    is_etcd = juju.config("etcd")["engine"] == "etcd"  # Debian's cannot raise the revision
+    juju.run(leader, "restore", {"path": snapshot, "allow-revision-rollback": is_etcd})
     operator.wait_reported("cluster ID changed")
     operator.wait_healthy()
     assert "alice deleted" in operator.shell("journalctl -u delete", leader)
