@@ -37,8 +37,10 @@ def is_healthy(status: jubilant.Status, members: int, app: str = "etcd", note: s
     )
 
 
-def wait_healthy(juju: jubilant.Juju, members: int, app: str = "etcd") -> jubilant.Status:
-    return juju.wait(lambda status: is_healthy(status, members, app), successes=1)
+def wait_healthy(
+    juju: jubilant.Juju, members: int, app: str = "etcd", note: str = ""
+) -> jubilant.Status:
+    return juju.wait(lambda status: is_healthy(status, members, app, note), successes=1)
 
 
 def leader_of(status: jubilant.Status, app: str = "etcd") -> str:

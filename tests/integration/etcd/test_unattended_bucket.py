@@ -14,7 +14,7 @@ from kvclient import Client
 from tests.integration.etcd.conftest import BUCKET, ETCD, open_model
 from tests.integration.etcd.manual.test_pages_of_recovery import recover_by_the_manual
 from tests.integration.etcd.manual.test_pages_without_juju import open_daemon, open_network
-from tests.integration.etcd.stories import Keys, is_healthy, reaches, wait_healthy
+from tests.integration.etcd.stories import Keys, reaches, wait_healthy
 from tests.integration.etcd.test_buckets import PROVIDER, wait_for_app
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.pages import ROOT, Page, Shell, wait_next_second
@@ -30,7 +30,7 @@ def relate_bucket(juju, folder, key="", **deployed):
     juju.deploy(BUCKET, PROVIDER)
     juju.deploy(ETCD, "etcd", **deployed)
     note = "" if deployed.get("config", {}).get("tls", True) else ", plain http"
-    status = juju.wait(lambda now: is_healthy(now, 1, note=note), successes=1)
+    status = wait_healthy(juju, 1, note=note)
     address = find_own_address(status.apps["etcd"].units["etcd/0"].public_address)
     with serve_bucket(address, folder) as server:
         keys = {"access-key": server.access_key, "secret-key": server.secret_key}
