@@ -95,7 +95,7 @@ def one_bad(cluster: RelayedCluster, fault: str) -> Iterator[list[str]]:
             yield [address, *others]
         return
     if fault == "frozen":
-        bad.process.send_signal(signal.SIGSTOP)
+        bad.freeze()
     else:
         cluster.cut_off(bad)
         wait_for(lambda: not answers(bad.client_url), 20, "it has lost its leader")
@@ -332,8 +332,7 @@ def test_a_watch_leaves_a_server_that_freezes(cluster: RelayedCluster) -> None:
         await asyncio.wait_for(task, 20)
 
     def stop_and_write() -> None:
-        assert bad.process is not None
-        bad.process.send_signal(signal.SIGSTOP)
+        bad.freeze()
         with Client(others, timeout_s=10) as client:
             client.put(b"freezing", b"1")
 
