@@ -140,7 +140,6 @@ def test_a_drill_fits_a_small_disk_and_notices_lost_changes(tmp_path):
         assert juju.run("etcd/0", "restore-drill").results["result"] == "passed"
 
 
-@pytest.mark.long
 def test_a_new_application_gets_the_last_write_after_an_undone_restore(tmp_path):
     def save(value):
         Keys(juju, tmp_path).put("colour", value)
