@@ -10,6 +10,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from time import gmtime
 from types import SimpleNamespace
 from typing import Any
 from unittest import mock
@@ -160,6 +161,7 @@ class ExecutorModel(WholeModel):
         for name, fake in (
             ("shutil.disk_usage", lambda _: SimpleNamespace(total=1 << 40, free=self.free_bytes)),
             ("time.monotonic", self.read_clock),
+            ("time.gmtime", lambda at_s=None: gmtime(self.now_s if at_s is None else at_s)),
             ("time.sleep", self._sleep),
             ("os.geteuid", lambda: 1000),
             ("os.fsync", lambda _: None),
